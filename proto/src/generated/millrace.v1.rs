@@ -1707,6 +1707,10 @@ pub struct LinkStatus {
     /// Groups that have committed here, and so no longer follow their offsets in Kafka. At most 100.
     #[prost(string, repeated, tag = "1151")]
     pub moved_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True while this cluster sends clients away from the copies, because it has handed them over to
+    /// the source in a planned promotion. `Reclaim` ends that, and the copies stay read-only.
+    #[prost(bool, tag = "1152")]
+    pub sends_clients_away: bool,
 }
 /// Nested message and enum types in `LinkStatus`.
 pub mod link_status {

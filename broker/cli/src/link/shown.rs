@@ -42,6 +42,10 @@ pub(super) fn one(link: &LinkStatus, format: &TableOrJson) -> Result<(), Failure
     }
     let (mut fields, spec) = (FieldTable::default(), link.spec.clone().unwrap_or_default());
     let force = if link.forced { ", by force" } else { "" };
+    let clients = match link.sends_clients_away {
+        true => "are sent away since the last promotion; `link reclaim` lets them read the copies",
+        false => "",
+    };
     for (name, text) in [
         ("Name", spec.name),
         ("Source", spec.source),
@@ -50,6 +54,7 @@ pub(super) fn one(link: &LinkStatus, format: &TableOrJson) -> Result<(), Failure
         ("Queues", spec.queues.join(", ")),
         ("Stage", format!("{}{force}", link.stage().name())),
         ("Problem", link.trouble().unwrap_or_default()),
+        ("Clients", clients.to_owned()),
         ("Last promotion", link.promotion_failure.clone()),
         ("Groups not copied", link.busy_groups.join(", ")),
         ("Groups moved here", link.moved_groups.join(", ")),
@@ -253,6 +258,7 @@ pub(super) fn as_json(link: &LinkStatus) -> Value {
         "rounds_at_limit": link.rounds_at_limit,
         "busy_groups": link.busy_groups,
         "moved_groups": link.moved_groups,
+        "sends_clients_away": link.sends_clients_away,
         "written_after_promotion": link.written_after_promotion,
         "follow_deletions": options.follow_deletions(),
         "copy_policies": options.copy_policies(),

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_engine::catalogue::{ClusterLink, LinkStage, ObjectTrouble, Topology, no_such_link};
+use millrace_engine::catalogue::{
+    ClusterLink, Handover, LinkStage, ObjectTrouble, Topology, no_such_link,
+};
 use millrace_engine::mirror::{MirrorFault, Promotion};
 use millrace_proto::v1;
 use millrace_proto::v1::link_status::Stage;
@@ -149,12 +151,11 @@ pub(super) fn status(
             .filter(|_| !link.is_promoted())
     };
     let of_kind = |kind: &str| {
-        Vec::from_iter(
-            link.patterns
-                .iter()
-                .filter_map(|it| it.strip_prefix(kind).map(Into::into)),
-        )
+        let all = link.patterns.iter().filter_map(|it| it.strip_prefix(kind));
+        Vec::from_iter(all.map(Into::into))
     };
+    let sends_away =
+        |it: &Handover| it.is_in_force() && it.is_for(&link.source_cluster, &link.patterns);
     v1::LinkStatus {
         spec: Some(v1::LinkSpec {
             name: link.name.clone(),
@@ -185,6 +186,7 @@ pub(super) fn status(
         promotion_failure: notes.map(|it| it.failure.clone()).unwrap_or_default(),
         written_after_promotion: sum(book.kafka.written.values().copied()),
         moved_groups: book.kafka.moved_groups.iter().cloned().collect(),
+        sends_clients_away: !link.is_promoted() && topology.handovers().any(sends_away),
     }
 }
 

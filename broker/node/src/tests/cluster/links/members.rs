@@ -213,3 +213,21 @@ fn the_way_back_reports_a_group_that_still_runs_at_the_old_side() {
         east.shows(|it| it.problem.contains(text)).await;
     });
 }
+
+#[test]
+fn a_former_source_says_that_it_sends_clients_away_until_they_may_read_its_copies() {
+    sites(65, |east, west| async move {
+        west.follows().await;
+        assert!(!west.synced().await.sends_clients_away);
+        west.takes_over().await;
+        east.follows().await;
+        assert!(east.synced().await.sends_clients_away);
+
+        let broker = east.broker();
+        broker.reclaim_demoted(spec("", "shop/*")).await.unwrap();
+
+        assert!(!east.synced().await.sends_clients_away);
+        assert_eq!(east.publish(TOPIC, "no").await, Err(ErrorCode::NotAllowed));
+        east.call_as_member(joining(&["orders"])).await.unwrap();
+    });
+}
