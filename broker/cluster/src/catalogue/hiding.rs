@@ -62,12 +62,15 @@ fn sqs_conflict<'a>(
         matches!(kind, Some(ObjectKind::Queue { ordering, .. }) if ordering == Ordering::Key)
     };
     let stays = |it: &Address| view.lookup(it).is_some_and(|it| !it.orphaned) && !is_removed(it);
+    let is_back = view
+        .lookup(address)
+        .is_some_and(|it| it.orphaned && !it.is_waiting);
     let named = |name: String| Address::Queue {
         namespace: address.namespace().to_owned(),
         name,
     };
     let (other, is_taken) = match address.name().strip_suffix(FIFO) {
-        Some(stem) if view.lookup(address).is_none() => {
+        Some(stem) if is_back || view.lookup(address).is_none() => {
             let other = named(stem.to_owned());
             let is_taken = match beside.find(|it| it.address == other) {
                 Some(declared) => orders(declared),
@@ -75,7 +78,7 @@ fn sqs_conflict<'a>(
             };
             (other, is_taken)
         }
-        None if orders(new) && !is_ordered(address) => {
+        None if orders(new) && (is_back || !is_ordered(address)) => {
             let other = named(format!("{}{FIFO}", address.name()));
             let is_taken = stays(&other);
             (other, is_taken)

@@ -277,7 +277,7 @@ async fn a_fifo_queue_does_not_come_back_under_a_name_that_its_subscriptions_mis
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_orphan_hides_no_queue_that_has_its_sqs_name() {
+async fn an_orphan_hides_no_queue_that_has_its_sqs_name_and_does_not_return_beside_it() {
     let node = node().await;
     let old = fifo("steps.fifo");
     node.declare(vec![old.clone()]).await;
@@ -296,4 +296,6 @@ async fn an_orphan_hides_no_queue_that_has_its_sqs_name() {
     node.publish("queue/test/steps", vec![message("a")]).await;
 
     assert_eq!(receive(&node, "/test/steps.fifo", json!({})).await.len(), 1);
+    let why = refused(&node, vec![fifo("steps.fifo")]).await;
+    assert!(why.contains("the same name in SQS"), "{why}");
 }
