@@ -130,14 +130,15 @@ async fn messages_without_ids_get_other_ones_in_each_queue() {
     assert_ne!(a[0]["MessageId"], b[0]["MessageId"]);
 }
 
+fn resource(kind: &str, name: &str, spec: &str) -> String {
+    format!(
+        "{{apiVersion: millrace.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}, namespace: \
+         test}}, spec: {{{spec}, dedup: {{perMessageGroup: true}}}}}}"
+    )
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn fifo_queues_and_topics_from_yaml_can_deduplicate_within_each_group() {
-    let resource = |kind: &str, name: &str, spec: &str| {
-        format!(
-            "{{apiVersion: millrace.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}, \
-             namespace: test}}, spec: {{{spec}, dedup: {{perMessageGroup: true}}}}}}"
-        )
-    };
     let bound = "ordering: Key, bindings: [{topic: {name: t.fifo}}]";
     let yaml = [
         resource("Queue", "steps", bound),
@@ -155,4 +156,47 @@ async fn fifo_queues_and_topics_from_yaml_can_deduplicate_within_each_group() {
 
     let count = attribute(&node, &json!(STEPS), "ApproximateNumberOfMessages").await;
     assert_eq!(count, "4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_calls_that_have_created_a_queue_and_a_topic_work_after_their_export() {
+    let yaml = [
+        resource(
+            "Queue",
+            "steps",
+            "ordering: Key, limits: {maxMessageBytes: 320Ki}",
+        ),
+        resource("Topic", "t", "name: t.fifo, storage: None, type: Fanout"),
+    ];
+    let node = node(millrace_crds::load(&yaml.join("\n---\n")).unwrap()).await;
+    let create = |size: &str| {
+        json!({"QueueName": "steps.fifo", "Attributes": {
+            "DeduplicationScope": "messageGroup",
+            "FifoThroughputLimit": "perMessageGroupId",
+            "MaximumMessageSize": size,
+            "RedriveAllowPolicy": r#"{"redrivePermission":"allowAll"}"#,
+        }})
+    };
+    let attributes = [
+        ("FifoTopic", "true"),
+        ("ContentBasedDeduplication", "false"),
+        ("DisplayName", "News"),
+    ];
+    let fields = (1..).zip(attributes).map(|(n, (key, value))| {
+        format!("Attributes.entry.{n}.key={key}&Attributes.entry.{n}.value={value}")
+    });
+    let fields = Vec::from_iter(fields).join("&");
+
+    done(&node, "CreateQueue", create("262144")).await;
+    sns(&node, &format!("Action=CreateTopic&Name=t.fifo&{fields}")).await;
+
+    let other = call(&node, "CreateQueue", create("262145")).await;
+    assert!(other.body.contains("QueueNameExists"), "{}", other.body);
+    let topic = "TopicArn=arn:aws:sns:us-east-1:test:t.fifo";
+    let large = "x".repeat(500_000);
+    sns(
+        &node,
+        &format!("Action=Publish&{topic}&MessageGroupId=a&Message={large}"),
+    )
+    .await;
 }

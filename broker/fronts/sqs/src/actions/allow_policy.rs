@@ -66,6 +66,11 @@ impl AllowPolicy {
         serde_json::from_str(&tags::joined(spec, LABEL)).ok()
     }
 
+    /// True if it says the same as no policy.
+    pub(super) fn allows_all(&self) -> bool {
+        self.redrive_permission == Permission::AllowAll
+    }
+
     /// Replaces the policy of a queue.
     pub(super) fn keep(policy: Option<&Self>, spec: &mut v1::QueueSpec) {
         tags::split(spec, LABEL, &policy.map(Self::text).unwrap_or_default());

@@ -109,6 +109,12 @@ pub(super) fn message_bytes_max(queue: &QueueDeclaration) -> u64 {
     }
 }
 
+/// The YAML of `millrace export` has the limit of the client's queue, which is above its size.
+fn is_exported_size(queue: &QueueDeclaration, size: &str) -> bool {
+    let limit = message_bytes_max(queue).checked_sub(EXTRA_BYTES);
+    !queue.by_client && limit.is_some_and(|it| size.parse() == Ok(it))
+}
+
 /// Whether the declaration names a queue for dead letters.
 fn has_target(queue: &QueueDeclaration) -> bool {
     let declared = queue.spec.dead_letter.as_ref();
@@ -215,7 +221,12 @@ pub(super) fn difference<'a>(
             // Neither value changes how a broker stores messages.
             (extras::ENCRYPTED, None) if matches!(value.as_str(), "true" | "false") => true,
             ("FifoQueue" | extras::BY_CONTENT, None) => value == "false",
-            (allow_policy::NAME, _) => AllowPolicy::read(value)? == AllowPolicy::of(&queue.spec),
+            (allow_policy::NAME, _) => {
+                let wanted = AllowPolicy::read(value)?;
+                let wanted = wanted.filter(|it| queue.by_client || !it.allows_all());
+                wanted == AllowPolicy::of(&queue.spec)
+            }
+            ("MaximumMessageSize", Some(known)) if known != value => is_exported_size(queue, value),
             // Frameworks set it with each subscription. It has no effect, so YAML need not have it.
             (queue_policy::NAME, _) => {
                 queue_policy::read(value)? == queue_policy::of(&queue.spec) || !queue.by_client

@@ -110,6 +110,12 @@ impl Settings {
             .is_some_and(|it| it == "MessageGroup")
     }
 
+    /// For a topic from YAML, whose own limit holds instead.
+    pub(super) fn with_largest_messages(mut self) -> Self {
+        (self.attributes).insert(SIZE.to_owned(), MESSAGE_BYTES.end().to_string());
+        self
+    }
+
     pub(super) fn message_bytes_max(&self) -> usize {
         let set = self.attributes.get(SIZE).and_then(|it| it.parse().ok());
         set.unwrap_or(MESSAGE_BYTES_DEFAULT)

@@ -75,7 +75,13 @@ pub(super) async fn find(call: &Call, arn: &str) -> Result<(TopicArn, Settings),
 fn settings(declared: &ExchangeDeclaration) -> Result<Settings, Fault> {
     let exchange = declared.exchange.as_ref();
     match exchange.filter(|it| it.r#type() == Type::Fanout && !it.delayed) {
-        Some(exchange) => Ok(Settings::decode(&exchange.client_data).unwrap_or_default()),
+        Some(exchange) => {
+            let own = Settings::decode(&exchange.client_data).unwrap_or_default();
+            Ok(match declared.owner {
+                ExchangeOwner::Resource => own.with_largest_messages(),
+                _ => own,
+            })
+        }
         None => Err(invalid(format!(
             "TopicArn Reason: {} is no plain fanout exchange",
             declared.address
@@ -105,7 +111,13 @@ pub(super) async fn create(call: &Call, request: CreateTopic) -> Result<Value, F
         .declare_exchange(&call.caller, &topic.address, exchange)
         .await?;
     let present = settings(&declared)?;
-    if with_attributes(present.clone())?.shown(&topic) != present.shown(&topic) {
+    let asked = with_attributes(present.clone())?;
+    // YAML has no other attribute, and none of these would make it store other messages.
+    let is_same = match declared.owner {
+        ExchangeOwner::Resource => asked.deduplicates_by_group() == present.deduplicates_by_group(),
+        _ => asked.shown(&topic) == present.shown(&topic),
+    };
+    if !is_same {
         return Err(invalid(
             "Attributes Reason: Topic already exists with different attributes",
         ));
