@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use millrace_engine::catalogue::{Handover, HandoverStage, Topology};
+use millrace_engine::catalogue::{ClusterLink, Handover, HandoverStage, LinkStage, Topology};
 use millrace_engine::command::Command;
 use millrace_engine::group::{
     CURSOR_TEXT_BYTES_MAX, Committer, CursorKey, Group, GroupChange, GroupCursor, GroupCursors,
     GroupFault, GroupName, GroupTable,
 };
 use millrace_engine::{Needs, Shard};
+use millrace_proto::v1::LinkSpec;
 use millrace_types::{Address, GROUPS_LEVEL, LogId, Offset, Refusal, ShardId};
 
 use super::Broker;
-use crate::base::refusals::draining;
+use crate::base::refusals::{draining, not_yet};
 use crate::base::reply::Reply;
 use crate::model::facts::PartitionFacts;
 use crate::model::groups::calls::{MemberCall, MemberReply};
@@ -144,7 +145,32 @@ impl Broker {
         if self.core.view().topology().is_ok_and(dismisses) {
             Box::pin(self.dismiss_for_handover(shard, name, &call)).await?;
         }
+        let takes_over = |it: &Topology| it.links().any(is_taking_over);
+        if self.core.view().topology().is_ok_and(takes_over) {
+            Box::pin(self.hold_for_promotion(shard, name, &call)).await?;
+        }
         self.call_coordinator(shard, name, call).await
+    }
+
+    /// Lets the first member of a group wait for the end of a planned promotion. Its offsets could
+    /// not be copied any more, and the source would stay stopped until the attempt is cancelled.
+    async fn hold_for_promotion(
+        &self,
+        shard: ShardId,
+        name: &GroupName,
+        call: &MemberCall,
+    ) -> Result<(), Refusal> {
+        let (view, group, asked) = (self.core.view(), name.clone(), asked_for(name, call));
+        let mut links = view.topology()?.links().filter(|it| is_taking_over(it));
+        let Some(link) = links.find(|link| asked.iter().any(|it| link.matches(it))) else {
+            return Ok(());
+        };
+        let text = format!("{name} takes members when link {} is promoted", link.name);
+        let members = move |it: &Shard| it.groups().get(&group).map(|it| it.member_count());
+        match self.core.ask(shard, members).await? {
+            Some(1..) => Ok(()),
+            _ => Err(not_yet(text)),
+        }
     }
 
     /// Removes and refuses a member whose topic another cluster takes over. If it kept its
@@ -433,6 +459,11 @@ impl Broker {
         inbox.send(Input::Group(shard, Box::new(input)));
         Ok(())
     }
+}
+
+/// Consumers leave Kafka before its topics do, so its links are left out.
+fn is_taking_over(link: &ClusterLink) -> bool {
+    link.stage == LinkStage::Promoting && !LinkSpec::is_kafka_source(&link.address)
 }
 
 fn dismisses_members(handover: &Handover) -> bool {

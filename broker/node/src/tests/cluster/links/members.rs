@@ -231,3 +231,19 @@ fn a_former_source_says_that_it_sends_clients_away_until_they_may_read_its_copie
         east.call_as_member(joining(&["orders"])).await.unwrap();
     });
 }
+
+#[test]
+fn a_member_that_comes_to_the_standby_during_a_promotion_waits_for_its_end() {
+    sites(66, |east, west| async move {
+        west.follows().await;
+        east.call_as_member(joining(&["orders"])).await.unwrap();
+        west.promote(Mode::Planned).await.unwrap();
+        west.shows(|it| it.problem.contains("not committed")).await;
+
+        let early = west.call_as_member(joining(&["orders"])).await.unwrap_err();
+
+        assert!(early.code.is_retryable(), "{early}");
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        west.call_as_member(joining(&["orders"])).await.unwrap();
+    });
+}
