@@ -62,15 +62,18 @@ impl BackupJob {
         info!(run, series, url, "a backup begins");
         let (node, seconds) = (self.run.node, self.plan.timeout.as_secs());
         let mut work = Box::pin(self.work().fuse());
+        let was_stopped = || format!("node {node} was stopped while it made the backup");
         let mut failure = tokio::select! {
             biased;
-            () = stop.draining() => {
-                Some(format!("node {node} was stopped while it made the backup"))
-            }
+            () = stop.draining() => Some(was_stopped()),
             () = sleep(self.plan.timeout + CLEAN_UP_WITHIN) => {
                 Some(format!("the backup has not finished within its timeout of {seconds} s"))
             }
-            done = &mut work => done.err(),
+            // The stop can begin while the work is polled, and then the work sees it first.
+            done = &mut work => done.err().map(|cause| match stop.is_draining() {
+                true => was_stopped(),
+                false => cause,
+            }),
             cause = self.keep_reporting() => Some(cause),
         };
         if !work.is_terminated() && self.taken.get().is_none() {
