@@ -89,9 +89,8 @@ class Estate:
             {"name": it, "token": password(it), "accessKey": {"id": it, "secret": password(it)}}
             for it in ["team", "stranger"]
         ]
-        rights = {
-            kind: ["default/*", "travel/*"] for kind in ["queues", "topics", "consumerGroups"]
-        }
+        patterns = ["default/*", "travel/*", "stays/*"]
+        rights = dict.fromkeys(["queues", "topics", "consumerGroups"], patterns)
         rights |= {"users": ["team"], "verbs": ["publish", "consume", "browse", "manage"]}
         new = self.folder / "access.new"
         new.write_text(json.dumps({"mode": mode, "users": users, "rights": [rights]} | more))

@@ -94,7 +94,7 @@ class Travellers:
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        self.sides[0].run("declare queue/travel/jobs topic/travel/events")
+        self.sides[0].run("declare queue/travel/jobs topic/travel/events topic/stays/events")
         works = [self.worker, self.producer, self.member, self.device]
         threads = [threading.Thread(target=it, daemon=True) for it in works]
         for thread in threads:
@@ -161,6 +161,26 @@ class Travellers:
                         pass
                     break
 
+    @contextmanager
+    def starting_late(self, protocol: str) -> Iterator[None]:
+        """A consumer starts while the name still leads to the old side."""
+        errors: list[object] = []
+        settings = self.kafka(
+            group_id=f"late-{protocol}", group_protocol=protocol, auto_offset_reset="earliest"
+        )
+        consumer = Consumer(settings | {"error_cb": errors.append})
+        consumer.subscribe(["travel/events"])
+
+        def has_record() -> bool:
+            record = consumer.poll(0.2)
+            assert record is None or not record.error(), record.error()
+            return record is not None
+
+        until("the old side refuses the consumer", lambda: not has_record() and bool(errors))
+        yield
+        until(f"a late consumer with the protocol {protocol} reads", has_record)
+        consumer.close()
+
     def arrive(self, side: Clients) -> None:
         """Waits until all work at this side, and have every message that was confirmed."""
         since, self.bootstrap.target = str(time.time_ns()), side.node.port["kafka"]
@@ -190,7 +210,8 @@ def failback(estate: Estate) -> None:
         with suppress(pika.exceptions.AMQPConnectionError), sides[1].channel():
             raise AssertionError("the standby admits a client of AMQP")
         promote(west, "east")
-        travellers.arrive(sides[1])
+        with travellers.starting_late("classic"), travellers.starting_late("consumer"):
+            travellers.arrive(sides[1])
         link(east, "west", west)
         promote(east, "west")
         travellers.arrive(sides[0])

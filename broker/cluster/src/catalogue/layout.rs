@@ -70,6 +70,18 @@ impl CatalogueLayer {
         self.admit_lookup(caller, address).await?;
         let find = || self.broker().find(address);
         self.awaiting_catalogue(caller, find).await?;
+        self.present_layout(address)
+    }
+
+    /// The layout of the object that the refusal for a handover names. Only a caller with a right
+    /// to the object gets that refusal.
+    #[must_use]
+    pub fn layout_before_handover(&self, refusal: &Refusal) -> Option<Layout> {
+        let address = refusal.metadata.get("address")?.parse().ok()?;
+        self.present_layout(&address).ok()
+    }
+
+    fn present_layout(&self, address: &Address) -> Result<Layout, Refusal> {
         let view = self.broker().catalogue().borrow().clone();
         let layout = Layout::of(address, &view.require(address)?);
         if layout.partitions.is_empty() {

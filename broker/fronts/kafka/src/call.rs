@@ -13,6 +13,7 @@ use millrace_types::{Address, DIRECTORY_LEVEL, ErrorCode, Refusal, ShardId};
 
 use crate::brokers::Brokers;
 use crate::errors::{TOPIC_FIELD, topic_error};
+use crate::starting::Starting;
 
 /// One request of a client that may use its connection.
 #[derive(Clone, Debug)]
@@ -20,6 +21,7 @@ pub(crate) struct Call {
     pub(crate) cluster: Cluster,
     pub(crate) caller: Caller,
     pub(crate) version: i16,
+    pub(crate) correlation_id: i32,
     pub(crate) client_id: StrBytes,
     pub(crate) link: Link,
     pub(crate) settings: Arc<ListenerSettings>,
@@ -27,6 +29,7 @@ pub(crate) struct Call {
     pub(crate) own_namespace: Option<Arc<str>>,
     /// The address at which the client has reached this node.
     pub(crate) reached_at: SocketAddr,
+    pub(crate) starting: Arc<Starting>,
 }
 
 impl Call {

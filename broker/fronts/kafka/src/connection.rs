@@ -28,6 +28,7 @@ use crate::produce::{self, Appender};
 use crate::reader::{Encoding, Malformed, Reader};
 use crate::sasl::Session;
 use crate::slices::Slices;
+use crate::starting::{RefusedMembers, Starting};
 
 /// Upper bound for the Produce requests of a connection that are not answered yet.
 const IN_FLIGHT_MAX: u32 = 64;
@@ -63,6 +64,7 @@ struct Requests {
     services: Services,
     settings: Arc<ListenerSettings>,
     reached_at: SocketAddr,
+    starting: Arc<Starting>,
     session: Session,
     appender: Appender,
     places: Arc<Semaphore>,
@@ -83,6 +85,7 @@ pub(crate) async fn serve(
     connection: Connection,
     services: Services,
     settings: Arc<ListenerSettings>,
+    refused: Arc<RefusedMembers>,
 ) -> io::Result<()> {
     let (link, reached_at) = (connection.link().clone(), connection.local_address()?);
     let (read, mut write) = tokio::io::split(connection);
@@ -94,6 +97,7 @@ pub(crate) async fn serve(
         services,
         settings,
         reached_at,
+        starting: Arc::new(Starting::new(refused)),
         places: Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize)),
     };
     let (queue, queued) = mpsc::channel(IN_FLIGHT_MAX as usize);
@@ -109,6 +113,15 @@ pub(crate) async fn serve(
     link.consumed_all();
     drop(timeout(CLOSE_WITHIN, write.shutdown()).await);
     read
+}
+
+fn is_of_consumer(key: ApiKey, version: i16, body: &Reader) -> bool {
+    match key {
+        ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => true,
+        // A tool that asks about several groups needs the reply for those that have stayed.
+        ApiKey::OffsetFetch => version < 8 || body.is_at_one_element(),
+        _ => false,
+    }
 }
 
 async fn write_all(
@@ -208,12 +221,8 @@ impl Requests {
             self.link.name_client(request.client_id.as_bytes());
         }
         let (id, body) = (request.correlation_id, &mut request.body);
-        let is_of_consumer = match api.key {
-            ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => true,
-            // A tool that asks about several groups needs the reply for those that have stayed.
-            ApiKey::OffsetFetch => version < 8 || body.is_at_one_element(),
-            _ => false,
-        };
+        let is_of_consumer = is_of_consumer(api.key, version, body);
+        self.starting.sees(api.key, version);
         let (cluster, link) = (&self.services.cluster, &self.link);
         let response = match api.handler {
             Handler::ApiVersions => ready(apis::versions(cluster, api, id, version).await?),
@@ -227,17 +236,25 @@ impl Requests {
                 ready(frame::encode(id, version, &response)?)
             }
             Handler::Produce => {
-                let call = self.call(version, &request.client_id)?;
+                let call = self.call(version, id, &request.client_id)?;
                 produce::produce(call, &mut self.appender, request, memory).await?
             }
             Handler::Plain(answer) => {
                 link.stay_after_handover(false);
-                let call = self.call(version, &request.client_id)?;
-                tokio::select! {
+                let call = self.call(version, id, &request.client_id)?;
+                let response = tokio::select! {
                     biased;
-                    response = answer(&call, body, id) => ready(response?),
+                    response = answer(&call, body, id) => response?,
                     error = closed(&mut self.socket) => return Err(error),
+                };
+                let joins = matches!(
+                    api.key,
+                    ApiKey::FindCoordinator | ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat
+                );
+                if joins && link.is_handed_over() {
+                    self.starting.refuse(&call, 0);
                 }
+                ready(response)
             }
         };
         // After any reply, Java's consumer would ask this cluster for its coordinator again and
@@ -267,19 +284,21 @@ impl Requests {
         read.await
     }
 
-    fn call(&self, version: i16, client_id: &str) -> io::Result<Call> {
+    fn call(&self, version: i16, correlation_id: i32, client_id: &str) -> io::Result<Call> {
         let identity = self.session.identity();
         let identity = identity.ok_or(io::ErrorKind::PermissionDenied)?;
         Ok(Call {
             cluster: self.services.cluster.clone(),
             caller: identity.caller.clone(),
             version,
+            correlation_id,
             // A slice would keep the request in memory until it is answered.
             client_id: StrBytes::from_string(client_id.to_owned()),
             link: self.link.clone(),
             settings: Arc::clone(&self.settings),
             own_namespace: identity.namespace.clone(),
             reached_at: self.reached_at,
+            starting: Arc::clone(&self.starting),
         })
     }
 }

@@ -23,6 +23,7 @@ mod produce;
 mod sasl;
 mod server;
 mod slices;
+mod starting;
 mod topic_id;
 mod transactions;
 mod writer;

@@ -125,9 +125,13 @@ pub(crate) async fn describe_cluster(
 
 async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, Refusal> {
     if query.topics.as_ref().is_none_or(Vec::is_empty) {
-        // A new consumer of librdkafka hangs if it is refused only when it asks for its topics.
         call.cluster.check_home(&call.caller, call.namespace())?;
     }
+    let is_starting = match query.topics.as_deref() {
+        Some([]) => call.starting.asks_for_brokers(call).map(|()| false)?,
+        _ => !query.may_create && call.starting.asks_for_topics(call),
+    };
+    call.link.stay_after_handover(is_starting);
     let in_sync = call.cluster.in_sync_nodes().await;
     let brokers = call.brokers().await?;
     let named = |layout: &Layout| found(&brokers, &in_sync, call.name_of(&layout.address), layout);
@@ -140,7 +144,11 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
         topics.push(match wanted {
             WantedTopic::Name(name) => match by_name(call, &name, query.may_create).await {
                 Ok(layout) => found(&brokers, &in_sync, TopicName(name), &layout),
-                Err(refusal) if is_taken_over(&refusal) => return Err(refusal),
+                Err(refusal) if is_taken_over(&refusal) => {
+                    let before = call.cluster.layout_before_handover(&refusal);
+                    let layout = before.filter(|_| is_starting).ok_or(refusal)?;
+                    found(&brokers, &in_sync, TopicName(name), &layout)
+                }
                 Err(refusal) => refused(call, TopicName(name), &refusal),
             },
             WantedTopic::Id(id) => by_id.get(&id).map_or_else(|| unknown_id(call, id), named),

@@ -18,8 +18,10 @@ struct KafkaFront(Services);
 impl Front for KafkaFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
         let (services, settings) = (self.0.clone(), Arc::clone(listener.settings()));
+        let refused = Arc::default();
         listener.serve_each(move |connection| {
-            connection::serve(connection, services.clone(), Arc::clone(&settings))
+            let (settings, refused) = (Arc::clone(&settings), Arc::clone(&refused));
+            connection::serve(connection, services.clone(), settings, refused)
         })
     }
 }

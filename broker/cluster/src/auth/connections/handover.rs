@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_access::{Protected, Resource, Verb};
-use millrace_engine::catalogue::{Handover, HandoverStage, LinkStage, Topology};
+use millrace_engine::catalogue::{ClusterLink, Handover, HandoverStage, LinkStage, Topology};
 use millrace_node::CatalogueView;
 use millrace_records::topic_settings::is_topic_name;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -112,6 +112,36 @@ impl AuthLayer {
         }
     }
 
+    /// Sends a client away that seems to look for something that has moved, if anything has.
+    ///
+    /// # Errors
+    /// `DRAINING`, and the connection is closed.
+    pub fn check_nothing_has_moved(&self, caller: &Caller) -> Result<(), Refusal> {
+        let view = self.present_view();
+        let Some(handover) = first_promoted(&view) else {
+            return Ok(());
+        };
+        let text = format!("some objects are handed over to cluster {}", handover.to);
+        if let Some(row) = self.connection_table().row_of(caller) {
+            row.close(CloseRequest::HandedOver(text.clone()));
+        }
+        Err(Refusal::new(ErrorCode::Draining, text).with("reason", "demoted"))
+    }
+
+    /// True if another cluster has taken over any objects.
+    #[must_use]
+    pub fn has_handed_over(&self) -> bool {
+        self.has_handovers() && first_promoted(&self.present_view()).is_some()
+    }
+
+    /// True if a link of this cluster is promoted, so that clients may come from its source.
+    #[must_use]
+    pub fn has_taken_over(&self) -> bool {
+        let view = self.present_view();
+        let mut links = view.topology().into_iter().flat_map(Topology::links);
+        links.any(ClusterLink::is_promoted)
+    }
+
     /// The stage of a handover from which on a caller's publishes wait, instead of `usual`. Those
     /// of a connection that is being closed are still stored: its client may ask for no
     /// confirmation, and would not repeat them.
@@ -145,7 +175,8 @@ impl AuthLayer {
     }
 
     /// False while no handover or link keeps clients from anything.
-    pub(crate) fn has_handovers(&self) -> bool {
+    #[must_use]
+    pub fn has_handovers(&self) -> bool {
         let table = self.connection_table();
         table.has_handovers.load(Ordering::Relaxed)
     }
@@ -309,6 +340,11 @@ fn handover<'a>(
 ) -> Option<&'a Handover> {
     let found = view.topology().ok()?.handover(address);
     found.filter(|it| it.stage >= stage)
+}
+
+fn first_promoted(view: &CatalogueView) -> Option<&Handover> {
+    let mut all = view.topology().into_iter().flat_map(Topology::handovers);
+    all.find(|it| it.stage == HandoverStage::Promoted)
 }
 
 /// True during a planned promotion of an address, on either side.

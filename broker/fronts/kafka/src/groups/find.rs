@@ -1,5 +1,7 @@
 //! FindCoordinator: the coordinator of a group or transactional id is the leader of its shard.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse};
@@ -16,6 +18,9 @@ use crate::transactions;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+/// The time that librdkafka gets to act on a Metadata response. If it loses its last connection
+/// before that, it never returns to its bootstrap addresses again.
+const METADATA_HANDLED: Duration = Duration::from_millis(300);
 const NO_OTHER_KINDS: &str = "Millrace has coordinators for consumer groups and transactions only";
 
 pub(crate) async fn find_coordinator(
@@ -30,6 +35,25 @@ pub(crate) async fn find_coordinator(
         }
         _ => (body.i8()?, body.array(Reader::string)?),
     };
+    let has_moved = kind == GROUP && call.cluster.has_handed_over();
+    if has_moved && call.starting.searches_first(call) {
+        tokio::time::sleep(METADATA_HANDLED).await;
+    }
+    if let [key] = &keys[..]
+        && call.starting.searches_again(call, key)
+    {
+        if has_moved {
+            tokio::time::sleep(METADATA_HANDLED).await;
+            call.cluster.check_nothing_has_moved(&call.caller).ok();
+        }
+        // Before version 2.16, librdkafka keeps the address of a coordinator whose id is the same
+        // in both clusters, unless it has once found none.
+        if call.cluster.has_taken_over() {
+            let error = ResponseError::CoordinatorNotAvailable.code();
+            let none = FindCoordinatorResponse::default().with_error_code(error);
+            return Ok(none.with_node_id(BrokerId(-1)).with_port(-1));
+        }
+    }
     let (brokers, mut found) = (call.brokers().await, Vec::new());
     for key in keys {
         let coordinator = match kind {

@@ -1,16 +1,18 @@
 //! What a client of Kafka is told when another cluster has taken over its topic.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::OffsetFetchRequest;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, OffsetFetchRequest,
+};
 use millrace_proto::v1;
 
 use super::cursors::commit;
-use super::groups::{coordinating, id};
+use super::groups::{coordinating, id, join};
 use super::link::{link, promote, reaches};
-use super::metadata::about;
+use super::metadata::{about, listed};
 use super::wire::{batch, name, produce};
 use super::{connect, node};
 use crate::support::{Node, eventually, queue, topic, within};
@@ -109,5 +111,118 @@ async fn a_new_client_is_sent_away_before_it_names_a_topic_unless_something_is_l
         let brokers = connect(&old).await.call(13, &about(&[])).await;
 
         assert_eq!(brokers.error_code, expected);
+    }
+}
+
+fn of_consumer(topic: &str) -> MetadataRequest {
+    about(&[topic]).with_allow_auto_topic_creation(false)
+}
+
+/// A connection that begins as those of librdkafka do, and has used this many correlation ids.
+async fn of_librdkafka(node: &Node, ids: usize) -> super::Wire {
+    let mut wire = coordinating(node).await;
+    for _ in 0..ids {
+        wire.call(3, &ApiVersionsRequest::default()).await;
+    }
+    wire
+}
+
+async fn knowing_no_topic(mut wire: super::Wire) -> super::Wire {
+    assert_eq!(wire.call(13, &about(&[])).await.error_code, 0);
+    wire
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_consumer_of_librdkafka_that_starts_finds_a_topic_that_has_moved() {
+    let (old, _new) = taken_over_beside(vec![queue("jobs")]).await;
+    let (moved, request) = (
+        ResponseError::RebootstrapRequired.code(),
+        of_consumer("events"),
+    );
+    let starting = async || knowing_no_topic(of_librdkafka(&old, 1).await).await;
+    let mut wire = starting().await;
+
+    assert_eq!(listed(&wire.call(13, &request).await), [("events", 0, 1)]);
+
+    within(async { while wire.call(13, &request).await.error_code != moved {} }).await;
+    assert_eq!(wire.frame().await, None);
+    for (mut wire, topic) in [
+        (knowing_no_topic(connect(&old).await).await, "events"),
+        (of_librdkafka(&old, 1).await, "events"),
+        // The other cluster may have it by now.
+        (starting().await, "later"),
+    ] {
+        assert_eq!(wire.call(13, &of_consumer(topic)).await.error_code, moved);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_could_not_join_is_sent_away_twelve_times_but_no_new_one() {
+    let (old, _new) = taken_over_beside(vec![queue("jobs")]).await;
+    let mut wire = of_librdkafka(&old, 1).await;
+    wire.send(3, &join("readers")).await;
+    assert_eq!(wire.frame().await, None);
+
+    for ids in 1..=14 {
+        let mut wire = of_librdkafka(&old, ids).await;
+        let code = wire.call(13, &about(&[])).await.error_code;
+
+        let is_sent_away = code == ResponseError::RebootstrapRequired.code();
+        assert_eq!(is_sent_away, (2..=13).contains(&ids), "after {ids} ids");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_of_librdkafka_has_time_to_connect_before_it_learns_its_coordinator() {
+    let (old, _new) = taken_over_beside(vec![queue("jobs")]).await;
+    let mut wire = knowing_no_topic(of_librdkafka(&old, 1).await).await;
+    let request = FindCoordinatorRequest::default().with_key("readers".into());
+    let asked = Instant::now();
+
+    assert_eq!(wire.call(2, &request).await.error_code, 0);
+
+    assert!(asked.elapsed() >= Duration::from_millis(300));
+    let found = wire.call(13, &of_consumer("events")).await;
+    assert_eq!(listed(&found), [("events", 0, 1)]);
+}
+
+/// Asks for a coordinator, and again as librdkafka does when it cannot use that one.
+async fn search_twice(node: &Node, kind: i8, metadata: Option<i16>) -> (super::Wire, [i16; 2]) {
+    let request = FindCoordinatorRequest::default().with_key("readers".into());
+    let (mut wire, request) = (of_librdkafka(node, 1).await, request.with_key_type(kind));
+    if let Some(version) = metadata {
+        wire.call(version, &about(&[])).await;
+    }
+    let first = wire.call(2, &request).await.error_code;
+    tokio::time::sleep(Duration::from_millis(500)).await; // polls
+    let second = wire.call(2, &request).await.error_code;
+    (wire, [first, second])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_keeps_looking_for_its_coordinator_has_to_forget_the_old_one() {
+    let (old, new) = taken_over_beside(vec![queue("jobs")]).await;
+    let (unlinked, none) = (
+        node(Vec::new()).await,
+        ResponseError::CoordinatorNotAvailable,
+    );
+
+    let (mut wire, codes) = search_twice(&old, 0, None).await;
+    assert_eq!((codes, wire.frame().await), ([0, 0], None));
+    for kind in [0, 1] {
+        assert_eq!(search_twice(&new, kind, Some(12)).await.1, [0, none.code()]);
+        assert_eq!(search_twice(&unlinked, kind, Some(13)).await.1, [0, 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_monitor_of_another_library_finds_its_coordinator_each_time() {
+    let (old, new) = taken_over_beside(vec![queue("jobs")]).await;
+
+    for side in [&old, &new] {
+        let (mut wire, codes) = search_twice(side, 0, Some(11)).await;
+
+        assert_eq!(codes, [0, 0]);
+        assert_eq!(wire.call(11, &about(&[])).await.error_code, 0);
     }
 }
