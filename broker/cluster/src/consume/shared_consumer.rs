@@ -191,6 +191,17 @@ impl SharedConsumer {
         self.order(ShareRequest::Settle(tag, Settle::Reject { note }));
     }
 
+    /// Stops deliveries for good, and gives the messages that `next` has not returned to other
+    /// members. The others can still be accepted or rejected.
+    #[crate::boxed]
+    pub async fn cancel(&mut self) {
+        let (done, cancelled) = oneshot::channel();
+        let unread = std::mem::replace(&mut self.deliveries, mpsc::unbounded_channel().1);
+        self.order(ShareRequest::Cancel(unread, done));
+        // The task drops the sender, also if it has ended.
+        cancelled.await.ok();
+    }
+
     /// Ends the member. Its other messages go to other members, and have not failed. The queue of a
     /// group is deleted unless a session still has the subscription.
     #[crate::boxed]

@@ -34,9 +34,15 @@ impl Queue {
     }
 
     /// For the queue of a shared subscription's group: since when it has had no consumer and no
-    /// other use. `None` for all other queues, and once it is abandoned.
+    /// other use. `None` for all other queues, once it is abandoned, and while a former member
+    /// holds messages.
     #[must_use]
     pub fn unused_group_since(&self) -> Option<Elapsed> {
+        (self.memberless_since()).filter(|_| self.ledger.leased() == 0)
+    }
+
+    /// Decides about `Usage::Unneeded`, in the same way in all versions.
+    fn memberless_since(&self) -> Option<Elapsed> {
         let until = self
             .unused_until
             .filter(|_| self.spec.rules.is_of_group())?;
@@ -50,7 +56,7 @@ impl Queue {
             Usage::Declared => self.touch(now),
             Usage::Cancelled(session) => self.cancel_session(session, now),
             Usage::Unneeded { since } => {
-                if self.unused_group_since() == Some(since) {
+                if self.memberless_since() == Some(since) {
                     self.abandon();
                 }
                 return Outcome::Numbered(self.is_abandoned.into());

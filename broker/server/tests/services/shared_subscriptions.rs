@@ -122,6 +122,26 @@ async fn each_message_goes_to_one_member_and_those_of_a_lost_member_to_the_other
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_member_gives_back_what_it_has_not_read_and_keeps_the_rest() {
+    let node = node(vec![exchange_with("x", |_| {})]).await;
+    let client = Client(&node, Caller::anyone(), X);
+    let mut first = client.join("$share/g/+", 9).await.unwrap();
+    client.publish(&["read", "one", "two"]).await;
+    let read = take(&mut first).await;
+
+    within(first.cancel()).await;
+
+    // The group lasts while a message is held, also without a member.
+    within(client.join("$share/g/+", 9).await.unwrap().leave()).await;
+    let mut other = client.join("$share/g/+", 9).await.unwrap();
+    assert_eq!(accept(&mut other, 2).await, ["one", "two"]);
+    first.accept(read.tag);
+    within(first.leave()).await;
+    client.publish(&["three"]).await;
+    assert_eq!(accept(&mut other, 1).await, ["three"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_goes_on_when_other_nodes_stop() {
     let mut nodes = declared(founders(|_| {}).await).await;
     let own = nodes.remove(0);

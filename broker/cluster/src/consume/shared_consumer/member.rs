@@ -31,6 +31,8 @@ const ABSENT_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) enum ShareRequest {
     Settle(SharedTag, Settle),
+    /// Has what the handle has not read. The sender is dropped when no more messages are taken.
+    Cancel(mpsc::UnboundedReceiver<Prefetched>, oneshot::Sender<()>),
     /// The sender is dropped when the member has left.
     Leave(oneshot::Sender<()>),
 }
@@ -46,6 +48,7 @@ pub(super) struct Member {
     last_sequence: u64,
     /// Number of settlements without a result.
     settling: usize,
+    is_cancelled: bool,
 }
 
 /// Why a session is over.
@@ -74,6 +77,7 @@ impl Member {
             gathered: Vec::new(),
             last_sequence: 0,
             settling: 0,
+            is_cancelled: false,
         }
     }
 
@@ -106,6 +110,7 @@ impl Member {
     async fn run_sessions(&mut self, mut consumer: Consumer) {
         loop {
             let refusal = match self.serve(&mut consumer).await {
+                End::Closed if self.is_cancelled => return consumer.vanished(),
                 End::Closed => match Box::pin(self.join_again(consumer)).await {
                     Ok(next) => {
                         consumer = next;
@@ -165,6 +170,11 @@ impl Member {
                     for order in orders.drain(..) {
                         match order {
                             ShareRequest::Settle(SharedTag(tag), how) => self.gather(tag, how),
+                            ShareRequest::Cancel(unread, _done) => {
+                                if let Err(refusal) = self.cancel(consumer, unread).await {
+                                    return End::Refused(refusal);
+                                }
+                            }
                             ShareRequest::Leave(done) => return End::Left(done),
                         }
                     }
@@ -190,6 +200,18 @@ impl Member {
                 self.settle(consumer);
             }
         }
+    }
+
+    async fn cancel(
+        &mut self,
+        consumer: &mut Consumer,
+        mut unread: mpsc::UnboundedReceiver<Prefetched>,
+    ) -> Result<(), Refusal> {
+        self.is_cancelled = true;
+        while let Ok(Ok((delivery, _))) = unread.try_recv() {
+            self.gather(delivery.tag.0, Settle::Release { delay_ms: 0 });
+        }
+        consumer.cancel().await
     }
 
     async fn pass_on(&mut self, delivered: Vec<Delivered>) -> Result<(), Refusal> {

@@ -26,7 +26,8 @@ struct Member {
     number: u64,
     /// The filter as the client wrote it.
     text: String,
-    /// `None` after UNSUBSCRIBE: the member stays until its open messages are acknowledged.
+    /// `None` after UNSUBSCRIBE: the member stays until its open messages are acknowledged, and
+    /// another SUBSCRIBE makes a new one.
     subscription: Option<SubjectSubscription>,
     consumer: SharedConsumer,
     open: usize,
@@ -40,29 +41,39 @@ pub(super) struct Members {
 }
 
 impl Members {
+    /// The number of subscriptions.
     pub(super) fn len(&self) -> usize {
-        self.all.len()
+        self.all.iter().flat_map(|it| &it.subscription).count()
     }
 
     pub(super) fn has(&self, text: &str) -> bool {
-        self.all.iter().any(|it| it.text == text)
+        self.all.iter().any(|it| it.serves(text))
     }
 
-    pub(super) fn add(&mut self, text: &str, consumer: SharedConsumer) {
+    pub(super) fn add(
+        &mut self,
+        text: &str,
+        consumer: SharedConsumer,
+        subscription: SubjectSubscription,
+    ) {
         self.last_number += 1;
         self.all.push(Member {
             number: self.last_number,
             text: text.to_owned(),
-            subscription: None,
+            subscription: Some(subscription),
             consumer,
             open: 0,
         });
     }
 
-    /// Replaces the subscription of a member, and returns whether it had one.
-    pub(super) fn set(&mut self, text: &str, subscription: Option<SubjectSubscription>) -> bool {
-        let member = self.all.iter_mut().find(|it| it.text == text);
-        member.is_some_and(|it| std::mem::replace(&mut it.subscription, subscription).is_some())
+    /// Replaces or ends a subscription.
+    pub(super) async fn set(&mut self, text: &str, subscription: Option<SubjectSubscription>) {
+        if let Some(member) = self.all.iter_mut().find(|it| it.serves(text)) {
+            member.subscription = subscription;
+            if member.subscription.is_none() && member.open > 0 {
+                member.consumer.cancel().await;
+            }
+        }
     }
 
     /// Sends one message, of the first member in turn that has any.
@@ -119,6 +130,10 @@ impl Members {
 }
 
 impl Member {
+    fn serves(&self, text: &str) -> bool {
+        self.subscription.is_some() && self.text == text
+    }
+
     fn is_finished(&self) -> bool {
         self.subscription.is_none() && self.open == 0
     }

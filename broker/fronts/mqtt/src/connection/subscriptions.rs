@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use millrace_cluster::{ClientSession, SharedTarget};
+use millrace_cluster::{ClientSession, SharedConsumer, SharedTarget};
 use millrace_types::{ErrorCode, Qos, Refusal, SubjectSubscription};
 
 use super::client::Client;
@@ -128,7 +128,8 @@ impl Subscriptions<'_> {
                     plain.push(filter);
                     existed(false)
                 }
-                Ok(Filter::Shared(_)) if self.members.set(&text, None) => {
+                Ok(Filter::Shared(_)) if self.members.has(&text) => {
+                    self.members.set(&text, None).await;
                     self.session.remember_shared(text, None).await?;
                     existed(true)
                 }
@@ -161,29 +162,34 @@ impl Subscriptions<'_> {
             let Filter::Shared(target) = Filter::parse(&text)? else {
                 continue;
             };
-            if let Err(refusal) = self.rejoin(&text, target).await {
+            if let Err(refusal) = self.rejoin(&text, target, subscription).await {
                 let may_pass = refusal.code.is_retryable() || refusal.code == ErrorCode::Forbidden;
                 if !may_pass && lasting_reason(&refusal).is_some() {
                     self.session.remember_shared(text, None).await?;
                 }
                 return Err(self.client.refused(refusal));
             }
-            self.members.set(&text, Some(subscription));
         }
         Ok(())
     }
 
     /// Keeps the subscription to a queue that is gone or hidden: the client has been told that its
     /// session is present, and will not subscribe again.
-    async fn rejoin(&mut self, text: &str, target: SharedTarget) -> Result<(), Refusal> {
-        match self.join(text, &target).await {
-            Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => {}
-            joined => return joined,
-        }
+    async fn rejoin(
+        &mut self,
+        text: &str,
+        target: SharedTarget,
+        subscription: SubjectSubscription,
+    ) -> Result<(), Refusal> {
         let (client, window) = (self.client, self.window.min(MEMBER_WINDOW_MAX));
-        let member =
-            (client.cluster).join_shared_later(&client.caller, &client.exchange, target, window)?;
-        self.members.add(text, member);
+        let (cluster, caller) = (&client.cluster, &client.caller);
+        let member = match self.join(&target).await {
+            Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => {
+                cluster.join_shared_later(caller, &client.exchange, target, window)?
+            }
+            joined => joined?,
+        };
+        self.members.add(text, member, subscription);
         Ok(())
     }
 
@@ -193,19 +199,22 @@ impl Subscriptions<'_> {
         target: &SharedTarget,
         subscription: SubjectSubscription,
     ) -> Result<(), Refusal> {
-        self.join(text, target).await?;
+        let joined = match self.members.has(text) {
+            true => None,
+            false => Some(self.join(target).await?),
+        };
         let stored = Some(subscription.clone());
-        self.session
-            .remember_shared(text.to_owned(), stored)
-            .await?;
-        self.members.set(text, Some(subscription));
-        Ok(())
+        let remembered = self.session.remember_shared(text.to_owned(), stored).await;
+        match (joined, &remembered) {
+            (Some(member), Ok(())) => self.members.add(text, member, subscription),
+            (Some(member), Err(_)) => member.leave().await,
+            (None, Ok(())) => self.members.set(text, Some(subscription)).await,
+            (None, Err(_)) => {}
+        }
+        remembered
     }
 
-    async fn join(&mut self, text: &str, target: &SharedTarget) -> Result<(), Refusal> {
-        if self.members.has(text) {
-            return Ok(());
-        }
+    async fn join(&mut self, target: &SharedTarget) -> Result<SharedConsumer, Refusal> {
         if self.members.len() >= MEMBERS_MAX {
             let text = format!("a connection has at most {MEMBERS_MAX} shared subscriptions");
             let refusal = Refusal::new(ErrorCode::LimitReached, text);
@@ -214,8 +223,7 @@ impl Subscriptions<'_> {
         let (client, window) = (self.client, self.window.min(MEMBER_WINDOW_MAX));
         let joining =
             (client.cluster).join_shared(&client.caller, &client.exchange, target.clone(), window);
-        self.members.add(text, joining.await?);
-        Ok(())
+        joining.await
     }
 
     /// The outer error ends the connection.

@@ -225,6 +225,31 @@ async fn a_shared_message_goes_to_another_member_when_its_first_one_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_unsubscribed_takes_no_more_and_finishes_what_it_has() {
+    let ((_node, address), filter) = (node().await, "$share/g/a");
+    let mut writer = Device::connect(address, clean("writer")).await;
+    let mut busy = Device::connect(address, clean("busy")).await;
+    busy.subscribe(filter, AtLeastOnce).await;
+    writer.publish(message_at("a", "open", AtLeastOnce)).await;
+    let open = busy.message().await;
+    let mut other = Device::connect(address, clean("other")).await;
+    other.subscribe(filter, AtLeastOnce).await;
+
+    assert_eq!(busy.unsubscribe(&[filter]).await, [ReasonCode::Success]);
+
+    for payload in ["1", "2", "3", "4"] {
+        writer.publish(message_at("a", payload, AtLeastOnce)).await;
+        assert_eq!(other.receive().await.payload, payload);
+    }
+    busy.subscribe(filter, AtLeastOnce).await;
+    other.unsubscribe(&[filter]).await;
+    busy.send([Packet::PubAck(ack(open.packet_id))]).await;
+    busy.ping().await;
+    writer.publish(message_at("a", "last", AtLeastOnce)).await;
+    assert_eq!(busy.receive().await.payload, "last");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_session_has_its_shared_subscription_and_the_backlog() {
     let (_node, address) = node().await;
     let mut member = Device::connect(address, lasting("member")).await;
