@@ -70,6 +70,7 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
         },
         expiry: Expiry {
             after: span(rules.ttl),
+            prolong: rules.prolongs.then_some(true),
             action: match rules.bury_expired {
                 true => ExpiryAction::DeadLetter,
                 false => ExpiryAction::Drop,
@@ -372,6 +373,11 @@ spec:
   replication: 3
   durability: Replicated
   orphanTTL: 48h
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: kept}
+spec: {expiry: {after: 1h, prolong: true}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Queue

@@ -319,7 +319,7 @@ fn rules(spec: &QueueSpec) -> Result<Option<v1::QueueRules>, CompileError> {
         .into(),
         delay: duration("spec.delivery.delay", delivery.delay.as_ref())?,
         ttl: duration("spec.expiry.after", spec.expiry.after.as_ref())?,
-        prolongs: false,
+        prolongs: spec.expiry.prolong == Some(true),
         bury_expired: spec.expiry.action == ExpiryAction::DeadLetter,
         overflow: queue_rules::Overflow::from(spec.limits.overflow).into(),
         oldest_percent: delivery.oldest_percent,

@@ -585,6 +585,12 @@ spec:
                       rule: >-
                         self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
                         duration('0s') && duration(self) <= duration('87600h')
+                  prolong:
+                    description: |-
+                      Whether a longer `after`, or its removal, also holds for the messages in the queue, as in
+                      SQS. Each then lives longer by the difference, also one with a time to live of its own.
+                      Has no effect on earlier changes. Needs feature level 6. Default: false.
+                    type: boolean
                 type: object
               limits:
                 default:

@@ -66,6 +66,8 @@ pub const ORDERED_IDLE_MS_MAX: u64 = 24 * 3_600_000;
 pub const SESSION_TTL_MS_MAX: u64 = 24 * 3_600_000;
 /// Longest delay of a retry or release from feature level 4 on: ten years, as for a queue's delay.
 pub const RETRY_DELAY_MS_MAX: u64 = 87_600 * 3_600_000;
+/// Upper bound of the time to live that a queue gives its messages.
+pub(crate) const TTL_MS_MAX: u64 = 87_600 * 3_600_000;
 /// Messages with one key that a call with `FailurePolicy::Count` gets at once, as in Amazon SQS.
 pub const KEY_BATCH_MAX: usize = 10;
 /// Upper bound of an encoded number, and of the length before a text or list: a 64-bit varint.

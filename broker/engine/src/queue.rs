@@ -62,6 +62,7 @@ use crate::codec::fields::numbered;
 use crate::command::LeaseId;
 use crate::dedup::{Seen, WaitingOutboxes};
 use crate::guard::Skip;
+use crate::limits::TTL_MS_MAX;
 use crate::mirror::{LINKS_LEVEL, LogLink};
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
@@ -306,7 +307,8 @@ impl Queue {
         self.address = configuration.address.clone();
         self.revision = configuration.revision;
         let rules = &configuration.spec.rules;
-        if let (true, Some(old), Some(new)) = (rules.prolongs, self.spec.rules.ttl_ms, rules.ttl_ms)
+        let new = rules.ttl_ms.unwrap_or(TTL_MS_MAX);
+        if let (true, Some(old)) = (rules.prolongs, self.spec.rules.ttl_ms)
             && new > old
         {
             self.ledger.postpone_expiries(new - old);

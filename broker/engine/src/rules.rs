@@ -75,7 +75,7 @@ pub struct QueueRules {
     pub takes_policies: bool,
     /// Whether expired messages become dead letters also while the clock is not proven.
     pub buries_overdue: bool,
-    /// Whether a change to a longer `ttl_ms` also holds for the messages in the queue.
+    /// Whether a change to a longer `ttl_ms`, or to none, also holds for the messages in the queue.
     pub prolongs: bool,
 }
 

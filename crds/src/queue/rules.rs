@@ -111,6 +111,11 @@ pub struct Expiry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("0s", "87600h"))]
     pub after: Option<Span>,
+    /// Whether a longer `after`, or its removal, also holds for the messages in the queue, as in
+    /// SQS. Each then lives longer by the difference, also one with a time to live of its own.
+    /// Has no effect on earlier changes. Needs feature level 6. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prolong: Option<bool>,
     /// What happens to a message whose time is over: `Drop` or `DeadLetter`. Default: Drop.
     #[serde(default)]
     pub action: ExpiryAction,

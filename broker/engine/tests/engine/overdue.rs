@@ -162,20 +162,25 @@ fn due(millis: u64) -> Mark {
 
 #[test]
 fn a_longer_time_to_live_saves_the_backlog_of_a_queue_that_asks_for_it() {
-    for (prolongs, left) in [(false, [0, 0]), (true, [2, 0])] {
+    for (longer, prolongs, left) in [
+        (Some(3 * HOUR), false, [0, 0]),
+        (Some(3 * HOUR), true, [2, 0]),
+        (None, false, [0, 0]),
+        (None, true, [2, 2]),
+    ] {
         let lasting = |ttl_ms, prolongs| QueueRules {
-            ttl_ms: Some(ttl_ms),
+            ttl_ms,
             prolongs,
             ..QueueRules::default()
         };
-        let mut machine = Machine::with(lasting(HOUR, false));
+        let mut machine = Machine::with(lasting(Some(HOUR), false));
         for _ in 0..2 {
             machine.publish(Mark::default());
             machine.pass(60_000);
         }
         for _repetition in 0..2 {
             let spec = QueueSpec {
-                rules: lasting(3 * HOUR, prolongs),
+                rules: lasting(longer, prolongs),
                 ..queue_spec()
             };
             machine.apply(configure(QUEUE, "queue/test/jobs", 2, spec));

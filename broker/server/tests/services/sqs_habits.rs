@@ -1,5 +1,6 @@
 //! Behaviour of Amazon SQS on which its users rely: receipt handles, dead letters and attributes.
 
+use millrace_proto::v1;
 use serde_json::{Value, json};
 
 use crate::sqs::{ask, call, done, json_head, receive};
@@ -167,6 +168,31 @@ async fn a_longer_retention_period_also_holds_for_the_messages_that_wait() {
     done(&node, "SetQueueAttributes", longer).await;
     eventually("the message has a day left", || async {
         let got = node.receive("queue/test/jobs", 1).await;
+        (got.iter().filter_map(|it| it.time_left)).any(|it| it.seconds > 86_000)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_retention_in_an_exported_queue_also_holds_for_the_messages_that_wait() {
+    let node = node().await;
+    let brief = json!({"MessageRetentionPeriod": "600", "VisibilityTimeout": "1"});
+    send(&node, &create(&node, "jobs", brief).await, "job").await;
+    let address = "queue/test/jobs";
+    let declared = crate::topics::described(&node, address).await.declared;
+    let Some(v1::topology_object::Spec::Queue(spec)) = declared.unwrap().spec else {
+        panic!("no queue is declared");
+    };
+    let mut spec = json!(millrace_crds::spec::queue(&spec));
+    spec["expiry"]["after"] = json!("24h");
+    let resource = json!({"apiVersion": "millrace.dev/v1alpha1", "kind": "Queue", "spec": spec,
+        "metadata": {"name": "jobs", "namespace": "test"}});
+
+    node.declare(millrace_crds::load(&resource.to_string()).unwrap())
+        .await;
+
+    eventually("the message has a day left", || async {
+        let got = node.receive(address, 1).await;
         (got.iter().filter_map(|it| it.time_left)).any(|it| it.seconds > 86_000)
     })
     .await;

@@ -49,7 +49,7 @@ async fn change(node: &Node, edit: impl FnOnce(&mut v1::ChangeTopicRequest)) -> 
     node.admin().await.change_topic(request).await.map(drop)
 }
 
-async fn described(node: &Node, address: &str) -> v1::DescribeResponse {
+pub(crate) async fn described(node: &Node, address: &str) -> v1::DescribeResponse {
     let address = address.to_owned();
     let mut admin = node.admin().await;
     let described = admin.describe(v1::DescribeRequest { address }).await;

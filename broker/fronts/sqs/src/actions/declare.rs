@@ -1,5 +1,7 @@
 //! Queues that clients create, change and delete, where the cluster allows it.
 
+use std::collections::BTreeMap;
+
 use millrace_cluster::{Deletion, QueueDeclaration};
 use millrace_proto::v1;
 use millrace_proto::v1::queue_spec;
@@ -46,6 +48,7 @@ pub(super) async fn create(
     for change in changes(call, &own_name, &attributes, is_fifo).await? {
         change.apply(&mut spec);
     }
+    spec.rules.get_or_insert_default().prolongs = prolongs(call, &attributes).await;
     if let Some(tags) = &request.tags {
         tags::check(tags)?;
         tags::add(&mut spec, tags.iter());
@@ -65,6 +68,12 @@ pub(super) async fn create(
         .await?;
     let created = call.find(&own_name).await;
     created.map_err(|_| Fault::new(Shape::ServiceUnavailable, "The queue is not known yet."))
+}
+
+/// Whether a longer retention period is to hold for the messages in the queue, also in its export.
+async fn prolongs(call: &Call, attributes: &BTreeMap<String, String>) -> bool {
+    attributes.contains_key("MessageRetentionPeriod")
+        && call.front.cluster.has_level(JMS_LEVEL).await
 }
 
 fn check_name(name: &str) -> Result<(), Fault> {
@@ -136,8 +145,7 @@ pub(super) async fn set(call: &Call, request: SetAttributes) -> Result<Value, Fa
         name: name_of(&queue),
     };
     let changes = changes(call, &own_name, &wanted, is_fifo(&queue)).await?;
-    let prolongs = wanted.contains_key("MessageRetentionPeriod")
-        && call.front.cluster.has_level(JMS_LEVEL).await;
+    let prolongs = prolongs(call, &wanted).await;
     let now = extras::now();
     change(call, &queue, |spec| {
         if prolongs {

@@ -196,7 +196,7 @@ pub(super) fn field(name: &str) -> &'static str {
         "DelaySeconds" => "spec.delivery.delay",
         "ReceiveMessageWaitTimeSeconds" => "spec.delivery.receiveWait",
         "MaximumMessageSize" => "spec.limits.maxMessageBytes",
-        "MessageRetentionPeriod" => "spec.expiry.after",
+        "MessageRetentionPeriod" => "spec.expiry.after and spec.expiry.prolong",
         "RedrivePolicy" => "spec.deadLetter.queueRef and spec.delivery.maxDeliveries",
         _ => "spec.ordering",
     }
