@@ -135,7 +135,7 @@ struct PromoteArgs {
     dry_run: bool,
     /// How long to wait for the end; 0s does not wait. The promotion goes on afterwards, unless it
     /// has --topics
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     wait: Duration,
     #[command(flatten)]
     link: NamedLink,

@@ -3,7 +3,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::ops::Range;
+use core::ops::{Range, RangeInclusive};
 
 use millrace_types::{Elapsed, Offset, Refusal, Stamp, mutant};
 
@@ -17,7 +17,7 @@ use crate::mirror::{
     ProgressPage,
 };
 use crate::outcome::Outcome;
-use crate::removed::ExitCounts;
+use crate::removed::{Exit, ExitCounts};
 
 /// Upper bound of the single messages and runs that one command removes.
 const REMOVED_MAX: usize = 8_192;
@@ -32,9 +32,25 @@ impl Queue {
     /// True while messages are leaving, a purge or retry goes on, or a removed binding copies.
     #[must_use]
     pub fn is_finishing(&self) -> bool {
-        self.ledger.dying() > 0
-            || self.purging.or(self.retrying).is_some()
-            || self.has_period_to_finish()
+        self.finishing().is_some()
+    }
+
+    /// While `is_finishing`: a number that changes if only dead letters wait, and some leave.
+    #[must_use]
+    pub fn finishing(&self) -> Option<u64> {
+        match self.purging.or(self.retrying).is_some() || self.has_period_to_finish() {
+            true => Some(0),
+            false => (self.ledger.dying() > 0).then(|| self.removed.by(Exit::Dead)),
+        }
+    }
+
+    /// The first and the last of the messages that consumers hold.
+    #[must_use]
+    pub fn held_offsets(&self) -> Option<RangeInclusive<Offset>> {
+        let count = usize::try_from(self.ledger.leased()).unwrap_or(usize::MAX);
+        let mut held = self.ledger.leases().take(count).map(|it| it.0);
+        let first = held.next()?;
+        Some(first..=held.last().unwrap_or(first))
     }
 
     /// The priority, times and key that count for an unsettled message.

@@ -7,6 +7,7 @@ mod borrowing;
 mod delays;
 mod deletions;
 mod diverged;
+mod draining;
 mod driver;
 mod flushing;
 mod following;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use millrace_engine::Shard;
 use millrace_engine::catalogue::{
     HANDOVER_LEVEL, Handover, HandoverCommand, HandoverStage, LinkCommand, Topology, link_matches,
     pattern_addresses,
 };
+use millrace_engine::{Queue, Shard};
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 
 use super::serving::{check_count, check_manages};
@@ -17,7 +17,7 @@ use super::wire::{NAMES_MAX, ShardCall, SourceSurvey, unknown_call};
 use super::{LinkRight, LinkRights, Mirrors};
 use crate::model::groups::subscription::read_by;
 
-/// A queue that is never done with its work for this long is in the way of a promotion.
+/// A queue whose work neither ends nor goes on for this long is in the way of a promotion.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -112,6 +112,11 @@ impl Mirrors {
                     shown.unfinished.insert(queue);
                 }
             }
+            for (queue, offsets) in found.held {
+                if rights.has(LinkRight::Browse(queue.clone())).await? {
+                    shown.held.insert(queue, offsets);
+                }
+            }
             for (group, topics) in found.running {
                 if !rights.has(LinkRight::BrowseGroup(group.clone())).await? {
                     continue;
@@ -137,8 +142,10 @@ impl Mirrors {
         patterns: Vec<String>,
     ) -> Result<SourceSurvey, Refusal> {
         let look = move |shard: &Shard| {
-            let queues = shard.queues().filter(|it| it.is_finishing());
-            let queues = queues.filter(|it| link_matches(&patterns, it.address()));
+            let linked = || (shard.queues()).filter(|it| link_matches(&patterns, it.address()));
+            let queues = linked().filter(|it| it.is_finishing());
+            let held = linked().filter_map(|it| Some((it.held_offsets()?, it.address().clone())));
+            let held = BTreeMap::from_iter(held.map(|it| (it.1, it.0)).take(NAMES_MAX));
             let running = shard
                 .groups()
                 .after(None, None)
@@ -154,18 +161,19 @@ impl Mirrors {
                 Vec::from_iter(
                     queues
                         .take(NAMES_MAX)
-                        .map(|it| (it.log(), it.address().clone())),
+                        .map(|it| (it.log(), it.address().clone(), it.finishing())),
                 ),
                 BTreeMap::from_iter(running.take(NAMES_MAX)),
+                held,
             )
         };
-        let (mut queues, running) = self.ask_current(shard, look).await?;
+        let (mut queues, running, held) = self.ask_current(shard, look).await?;
         let until = self.host.now() + FINISH_WITHIN;
         while !queues.is_empty() && self.host.now() < until {
             self.host.sleep(LOOK_EVERY).await;
             let mut left = queues;
             let look = move |shard: &Shard| {
-                left.retain(|(log, _)| shard.queue(*log).is_some_and(|it| it.is_finishing()));
+                left.retain(|(log, _, was)| shard.queue(*log).and_then(Queue::finishing) == *was);
                 left
             };
             queues = self.ask(shard, look).await?;
@@ -173,6 +181,7 @@ impl Mirrors {
         Ok(SourceSurvey {
             unfinished: queues.into_iter().map(|it| it.1).collect(),
             running,
+            held,
         })
     }
 }

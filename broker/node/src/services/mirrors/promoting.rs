@@ -26,32 +26,36 @@ use super::{invalid, uncopied};
 use crate::base::refusals::not_yet;
 
 /// How long workers may take for the messages that they hold, and then groups for their commits.
-const FINISH_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const FINISH_WITHIN: Duration = Duration::from_secs(30);
 /// How long members may take for their first commit in a partition, and to hear that they are
 /// dismissed. Kafka's clients commit every 5 s, and send a heartbeat every 3 s. Some never commit.
 /// Open transactions get as long.
 const REACT_WITHIN: Duration = Duration::from_secs(7);
-/// How long the source may be stopped for an attempt, and how long the copying of the backlog may
-/// stand still before that.
-const DEADLINE: Duration = Duration::from_secs(90);
+/// How long the copying of the backlog may stand still.
+const BACKLOG_DEADLINE: Duration = Duration::from_secs(90);
+/// How long the source may be stopped for an attempt, in part or whole.
+const STOP_DEADLINE: Duration = Duration::from_secs(180);
 /// Time for the publishes that the source has read from the connections that it closes.
 const LAST_PUBLISHES: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const RECLAIMED: &str = "the source has ended this promotion with `link reclaim`";
 
 /// The number of an attempt; `None` below `HANDOVER_LEVEL`.
-type AttemptNumber = Option<u64>;
+pub(super) type AttemptNumber = Option<u64>;
 
 impl RemoteSource {
     /// Refuses if the source would refuse a step, or could not finish its work. The permissions of
     /// objects that it does not show count too: only with them is it certain that these are
-    /// deleted. Returns the consumers that neither cluster could serve afterwards.
-    pub(super) async fn check_promotion(&self) -> Result<Option<UncopiedState>, Refusal> {
+    /// deleted. Returns the consumers that neither cluster could serve afterwards, and the queues
+    /// that cannot wait long for theirs.
+    pub(super) async fn check_promotion(&self) -> Result<Vec<UncopiedState>, Refusal> {
         let mut all = members(self.mirrors.view().topology()?, &self.link);
         all.retain(|it| self.link.matches(it));
         let (demoted, groups) = (self.demote(&all, None), self.check_groups());
         let ((), survey, ()) = try_join3(demoted, self.check_work(), groups).await?;
-        Ok(uncopied::split_consumers(&self.link, &survey))
+        let split = uncopied::split_consumers(&self.link, &survey);
+        let perishable = uncopied::perishable(self.mirrors.view().topology()?, &all);
+        Ok(split.into_iter().chain(perishable).collect())
     }
 
     pub(super) async fn begin_promotion(&self) -> Result<(), Refusal> {
@@ -142,7 +146,7 @@ impl RemoteSource {
     ///
     /// # Errors
     /// `REVISION_CONFLICT` if the attempt has ended.
-    async fn stop(
+    pub(super) async fn stop(
         &self,
         attempt: AttemptNumber,
         stage: HandoverStage,
@@ -189,7 +193,7 @@ impl RemoteSource {
         }
     }
 
-    async fn survey(&self) -> Result<SourceSurvey, Refusal> {
+    pub(super) async fn survey(&self) -> Result<SourceSurvey, Refusal> {
         let survey = self.call_if_known(SourceCall::Survey).await?;
         Ok(survey.unwrap_or_default())
     }
@@ -209,9 +213,9 @@ impl LinkDriver {
         let (attempt, host) = (self.source.attempt(), &self.mirrors.host);
         // The source serves until the backlog is here, however long that takes.
         let mut copying = pin!(self.insist(attempt, AttemptPhase::Backlog));
-        let mut ends = self.ends();
+        let (mut ends, mut deadline) = (self.ends(), BACKLOG_DEADLINE);
         let mut outcome = loop {
-            let (outcome, now) = (host.within(DEADLINE, &mut copying).await, self.ends());
+            let (outcome, now) = (host.within(deadline, &mut copying).await, self.ends());
             if outcome.is_some() || now == ends {
                 break outcome;
             }
@@ -219,7 +223,8 @@ impl LinkDriver {
         };
         if outcome == Some(true) {
             let stopping = self.insist(attempt, AttemptPhase::Stop);
-            outcome = host.within(DEADLINE, stopping).await;
+            deadline = STOP_DEADLINE;
+            outcome = host.within(deadline, stopping).await;
         }
         let failure = match outcome {
             Some(true) => return Ok(()),
@@ -227,7 +232,7 @@ impl LinkDriver {
             None => {
                 let why = self.book.borrow().round_problem.clone();
                 let why = why.unwrap_or_else(|| "messages do not arrive".to_owned());
-                format!("the promotion has not ended within {DEADLINE:?}: {why}")
+                format!("the promotion has not ended within {deadline:?}: {why}")
             }
         };
         let name = self.source.link.name.clone();
@@ -300,7 +305,7 @@ impl LinkDriver {
         Box::pin(self.copy_delayed_ids()).await?;
         Box::pin(self.finish_trims()).await;
         let serving = self
-            .find(|it| !it.role.has_reached(Demotion::Stopped))
+            .find(|_, it| !it.role.has_reached(Demotion::Stopped))
             .await?;
         if serving.is_some() || self.copied()? != copied || self.book.borrow().pairs() != pairs {
             return Err(not_yet(
@@ -326,29 +331,20 @@ impl LinkDriver {
 
     async fn stop_source(&self, attempt: AttemptNumber, all: &[Address]) -> Result<(), Refusal> {
         let source = &self.source;
-        source.stop(attempt, HandoverStage::Draining, all).await?;
-        let until = self.mirrors.host.now() + FINISH_WITHIN;
-        while let Some(busy) = self.find(|it| it.leased > 0).await?
-            && self.mirrors.host.now() < until
-        {
-            self.wait(format!(
-                "workers at the source still hold messages of {busy}"
-            ))
-            .await;
-        }
+        Box::pin(self.drain_source(attempt)).await?;
         // The workers may have left work that cannot end, and publishers are still served.
         source.check_work().await?;
-        if source
-            .stop(attempt, HandoverStage::TopicsClosed, &[])
-            .await?
-        {
+        // Each step also stops the queues that were declared meanwhile.
+        let close = |stage| async move { source.stop(attempt, stage, &self.copied()?).await };
+        if close(HandoverStage::TopicsClosed).await? {
             self.stop_groups(attempt).await?;
-            source.stop(attempt, HandoverStage::Closed, &[]).await?;
+            close(HandoverStage::Closed).await?;
             self.mirrors.host.sleep(LAST_PUBLISHES).await;
         }
         source.stop(attempt, HandoverStage::Sealed, all).await?;
         source.flush().await?;
-        let is_busy = |it: &MirrorFacts| it.role.has_reached(Demotion::Sealed) && !it.is_drained;
+        let is_busy =
+            |_: &Address, it: &MirrorFacts| it.role.has_reached(Demotion::Sealed) && !it.is_drained;
         while let Some(busy) = self.find(is_busy).await? {
             let what = "dead letters, commits, transactions or removed bindings";
             self.wait(format!("{busy} still has {what} to finish at the source"))
@@ -418,7 +414,7 @@ impl LinkDriver {
     }
 
     /// All objects of the source, in order. Refuses if a promotion would lose or repeat anything.
-    fn copied(&self) -> Result<Vec<Address>, Refusal> {
+    pub(super) fn copied(&self) -> Result<Vec<Address>, Refusal> {
         let (view, book) = (self.mirrors.view(), self.book.borrow());
         if let Some((_, text)) = left_behind(view.topology()?, &self.source.link, &book).pop() {
             return Err(invalid(text));
@@ -443,16 +439,21 @@ impl LinkDriver {
     }
 
     /// An object with such a log at the source, or with one that it does not show.
-    async fn find(&self, is_such: fn(&MirrorFacts) -> bool) -> Result<Option<Address>, Refusal> {
+    pub(super) async fn find(
+        &self,
+        is_such: impl Fn(&Address, &MirrorFacts) -> bool,
+    ) -> Result<Option<Address>, Refusal> {
         let pairs = self.book.borrow().pairs();
         let facts = self.measure(&pairs).await?;
-        let found = pairs
-            .iter()
-            .find(|it| facts.get(&it.there.1).is_none_or(is_such));
+        let found = pairs.iter().find(|pair| {
+            facts
+                .get(&pair.there.1)
+                .is_none_or(|it| is_such(&pair.address, it))
+        });
         Ok(found.map(|it| Address::clone(&it.address)))
     }
 
-    async fn wait(&self, why: String) {
+    pub(super) async fn wait(&self, why: String) {
         self.book.send_modify(|book| book.round_problem = Some(why));
         self.mirrors.host.sleep(LOOK_EVERY).await;
     }

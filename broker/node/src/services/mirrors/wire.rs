@@ -5,6 +5,7 @@
 mod golden;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{HandoverStage, SourceObject};
@@ -131,10 +132,12 @@ pub(super) type WaitingCounts = BTreeMap<Address, u64>;
 /// What a planned promotion has to wait for. Of each shard, at most `NAMES_MAX` of a kind.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SourceSurvey {
-    /// The queues that have been `Queue::is_finishing` for some seconds.
+    /// The queues that have been `Queue::is_finishing` for some seconds, with no dead letter sent.
     pub(super) unfinished: BTreeSet<Address>,
     /// The groups whose members read linked topics, with all topics of these members.
     pub(super) running: BTreeMap<GroupName, BTreeSet<Address>>,
+    /// The queues of which workers hold messages, with the first and the last of these.
+    pub(super) held: BTreeMap<Address, RangeInclusive<Offset>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

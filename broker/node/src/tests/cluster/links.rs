@@ -12,6 +12,7 @@ mod replication;
 mod retention;
 mod rolled_back;
 mod state;
+mod workers;
 
 use futures::StreamExt as _;
 use millrace_engine::group::GroupName;

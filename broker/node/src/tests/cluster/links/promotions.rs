@@ -18,7 +18,7 @@ impl Site {
     }
 
     /// Begins a planned promotion that waits for a worker of the source.
-    async fn waits_for_worker_of(&self, source: &Self) {
+    pub(super) async fn waits_for_worker_of(&self, source: &Self) {
         self.follows().await;
         assert_eq!(source.take(JOBS).await.len(), 2);
         self.promote(Mode::Planned).await.unwrap();
@@ -120,14 +120,15 @@ fn at_its_deadline_a_promotion_is_cancelled_and_a_source_that_is_cut_off_waits()
         west.waits_for_worker_of(&east).await;
         east.set(Fault::Cut);
 
-        west.pass_seconds(80).await;
+        west.pass_seconds(170).await;
         let failed = west.shows(|it| !it.promotion_failure.is_empty()).await;
 
         assert!(failed.promotion_failure.contains("is cut"), "{failed:?}");
-        assert_eq!(east.take(BOUND).await, [""; 0]);
+        east.publish(JOBS, "3").await.unwrap();
+        assert_eq!(east.take(JOBS).await, [""; 0]);
         east.set(Fault::None);
         west.shows(|it| it.stage() == Stage::Copying).await;
-        assert_eq!(east.take(BOUND).await, ["1", "2"]);
+        assert!(east.take(JOBS).await.contains(&"3".to_owned()));
         assert_eq!(west.publish(JOBS, "no").await, Err(ErrorCode::NotAllowed));
     });
 }
@@ -138,7 +139,7 @@ fn an_attempt_that_was_reclaimed_never_comes_back_but_a_new_one_does() {
         west.waits_for_worker_of(&east).await;
         east.set(Fault::Cut);
         let reclaimed = east.broker().reclaim_demoted(spec("", "shop/*")).await;
-        assert_eq!(reclaimed, Ok(3));
+        assert_eq!(reclaimed, Ok(1));
         west.shows(|it| it.problem.contains("is cut")).await;
 
         east.set(Fault::None);
