@@ -11,6 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use millrace_client::PublisherOptions;
 use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::ports;
+use millrace_test_kit::wait::until;
 use tokio::time::{MissedTickBehavior, interval, interval_at};
 
 use super::access::{Identities, WithToken};
@@ -28,6 +29,8 @@ const SHARDS: u32 = 4;
 /// Pause between two measured views. A broker shares an answer for a second, and gets each third
 /// view, so no measured view has a shared answer.
 const VIEW_PAUSE: Duration = Duration::from_millis(350);
+/// Time in which a list can be sorted again after a change of leaders.
+const SORTED_WITHIN: Duration = Duration::from_secs(20);
 /// Time between two requests of an open page.
 const REFRESH: Duration = Duration::from_secs(5);
 /// Number of publishes that are under way while queues get their first message.
@@ -71,8 +74,13 @@ struct Viewer {
 impl Viewer {
     /// Gets a page or file from the broker whose turn it is, and returns its size.
     async fn view(&self, turn: usize, path: &str) -> Result<u64> {
-        let body = scrape::get(self.addresses[turn % BROKERS], path, Some(&self.token)).await?;
-        Ok(body.len() as u64)
+        let at = self.addresses[turn % BROKERS];
+        let get = async || match scrape::get(at, path, Some(&self.token)).await {
+            // A new leader has no figures to sort by yet. The wait counts for the view.
+            Err(error) if path.contains("sort=") && error.to_string().contains(" 503 ") => Ok(None),
+            got => got.map(Some),
+        };
+        Ok(until(path, SORTED_WITHIN, get).await?.len() as u64)
     }
 
     /// Keeps pages open, with their refreshes evenly spread. Ends only with an error.
