@@ -36,6 +36,7 @@ from proton import Message
 Way = Callable[[Clients], object]
 UI = f"{HOST}:{free_port()}"
 ARN = "arn:aws:sns:us-east-1:default:"
+QUEUE_ARN = "arn:aws:sqs:us-east-1:default:s"
 
 
 def amqp(call: Callable[[Any], object]) -> Way:
@@ -177,19 +178,11 @@ WAYS: dict[str, list[tuple[str, Way]]] = {
         ("declare", sqs("tag_queue", "s", Tags={"a": "b"})),
         ("publish", sqs("send_message", "s", MessageBody="m")),
         ("publish", sqs("send_message_batch", "s", Entries=[{"Id": "a", "MessageBody": "m"}])),
-        ("browse", sqs("get_queue_attributes", "s", AttributeNames=["All"])),
+        ("browse", lambda at: at.aws("sqs").list_message_move_tasks(SourceArn=QUEUE_ARN)),
         ("consume", lambda at: at.poll("s")),
         ("manage", sqs("purge_queue", "s")),
         ("declare", sns("create_topic", Name="n")),
-        (
-            "declare",
-            sns(
-                "subscribe",
-                TopicArn=f"{ARN}n",
-                Protocol="sqs",
-                Endpoint=f"{ARN}s".replace("sns", "sqs"),
-            ),
-        ),
+        ("declare", sns("subscribe", TopicArn=f"{ARN}n", Protocol="sqs", Endpoint=QUEUE_ARN)),
         ("publish", sns("publish", TopicArn=f"{ARN}n", Message="m")),
         ("declare", sns("delete_topic", TopicArn=f"{ARN}n")),
         ("declare", sqs("delete_queue", "s")),
