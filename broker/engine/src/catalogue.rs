@@ -442,20 +442,6 @@ impl Catalogue {
         self.applied = index;
     }
 
-    fn begin_anew(&mut self, at: Wall) {
-        let next = at.as_millis();
-        let revision = self.topology.revision.saturating_add(1).max(next);
-        self.last_log = self.last_log.max(LogId::new(next));
-        self.configure_all(revision);
-        self.topology.links.pause(revision);
-        self.topology.list_all_homes();
-        Arc::make_mut(&mut self.roster).begin_anew(next);
-        Arc::make_mut(&mut self.backups).begin_anew(at);
-        if self.roster.feature_level() >= crate::RENUMBER_LEVEL {
-            self.renumber(at);
-        }
-    }
-
     /// Goes to a revision at which every data shard gets its whole configuration again.
     fn configure_all(&mut self, revision: u64) {
         self.topology.revision = revision;

@@ -5,10 +5,11 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 
-use millrace_types::{NodeId, Refusal, ReplicaId, ShardId, Wall};
+use millrace_types::{LogId, NodeId, Refusal, ReplicaId, ShardId, Wall};
 
-use super::Catalogue;
+use super::{Catalogue, HANDOVER_LEVEL};
 
 /// The first node of a cluster that is restored from a backup, and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,5 +41,23 @@ impl Catalogue {
         self.forget_backups();
         self.begin_anew(new.at);
         Ok(())
+    }
+
+    /// Applies `CatalogueCommand::BeginAnew`.
+    pub(super) fn begin_anew(&mut self, at: Wall) {
+        let next = at.as_millis();
+        let revision = self.topology.revision.saturating_add(1).max(next);
+        self.last_log = self.last_log.max(LogId::new(next));
+        if self.roster.feature_level() >= HANDOVER_LEVEL {
+            self.topology.end_unfinished_handovers();
+        }
+        self.configure_all(revision);
+        self.topology.links.pause(revision);
+        self.topology.list_all_homes();
+        Arc::make_mut(&mut self.roster).begin_anew(next);
+        Arc::make_mut(&mut self.backups).begin_anew(at);
+        if self.roster.feature_level() >= crate::RENUMBER_LEVEL {
+            self.renumber(at);
+        }
     }
 }

@@ -42,6 +42,7 @@ impl Catalogue {
             }
         });
         topology.index_waiting();
+        topology.end_unfinished_handovers();
         // Any file may take the waiting objects, also one that the old cluster had replaced.
         topology.files.clear();
         topology.release_policies();

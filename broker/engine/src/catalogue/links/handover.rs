@@ -297,6 +297,32 @@ impl Topology {
         self.handovers.notes.get(name).map(|it| &**it)
     }
 
+    /// For a restore: lets the objects serve again that were only on their way to a stop, as in an
+    /// earlier copy. Their receiver has since ended its attempt, and would never tell this cluster.
+    pub(in crate::catalogue) fn end_unfinished_handovers(&mut self) {
+        let mut patterns = Vec::new();
+        for given in &mut self.handovers.given {
+            if given.stage < HandoverStage::Stopped {
+                patterns.extend(given.patterns.iter().cloned());
+                Arc::make_mut(given).stage = HandoverStage::Ended;
+            }
+        }
+        self.objects.for_each_mut(|placed| {
+            // A failback seals too, and below `HANDOVER_LEVEL` there are only roles.
+            let is_undone = |it: &Demoted| match it.stage {
+                Demotion::Draining => true,
+                Demotion::Sealed => link_matches(&patterns, &placed.address),
+                Demotion::Stopped => false,
+            };
+            if let Some(role) = placed.role.as_deref()
+                && role.demoted.as_ref().is_some_and(is_undone)
+            {
+                let (source, demoted) = (role.source.clone(), None);
+                *placed = with_role(placed, LinkRole { source, demoted });
+            }
+        });
+    }
+
     /// Refuses a client's new object within a handover.
     pub(in crate::catalogue) fn check_unreserved(&self, new: &Declared) -> Result<(), Refusal> {
         match self.handover(&new.address) {

@@ -8,7 +8,7 @@ use millrace_engine::catalogue::{
 use millrace_engine::command::Entry;
 use millrace_engine::mirror::{CopyChange, CopyStep, KAFKA_LOGS, LaneKey, LaneStep};
 use millrace_engine::outbox::{LaneTarget, TargetKind};
-use millrace_engine::{CatalogueCommand, CatalogueEntry};
+use millrace_engine::{CatalogueCommand, CatalogueEntry, Restored};
 use millrace_types::Stamp;
 
 use super::*;
@@ -66,6 +66,42 @@ fn copies_of_a_lane_come_once_leave_with_their_source_and_join_the_outbox_at_the
     assert_eq!((shard.copied_lanes().count(), shard.held().len()), (0, 3));
     let [late, ..] = steps;
     assert!(matches!(west.apply(late), Outcome::Refused(_)));
+}
+
+#[test]
+fn a_restore_undoes_a_promotion_unless_the_receiver_may_have_taken_over() {
+    use HandoverStage::{Closed, Draining, Sealed, Stopped};
+    for stage in [Draining, Closed, Sealed, Stopped] {
+        let mut east = Site::new("east", usual());
+        east.reach_level_6();
+        let attempt = Handover::new("west", 1, &["test/*".into()], stage);
+        let step = HandoverCommand::Step(attempt, vec![address(JOBS), address(EVENTS)]);
+        east.order(LinkCommand::Handover(step)).unwrap();
+
+        let at = east.desk.now;
+        let begun = east.desk.apply(CatalogueCommand::BeginAnew { at });
+        begun.outcome.unwrap();
+        east.configure();
+
+        let topology = east.desk.catalogue.topology();
+        let is_away = topology.handover(&address(JOBS)).is_some();
+        east.publish(QUEUE, 1);
+        let delivered = (!is_away).then(|| east.bench.acquire(1, 1).len());
+        assert_eq!(delivered, (stage != Stopped).then_some(1), "{stage:?}");
+    }
+}
+
+#[test]
+fn a_backup_from_a_promotion_without_attempts_delivers_too() {
+    let mut east = Site::new("east", usual());
+    east.demote(Some(Demotion::Draining));
+    east.publish(QUEUE, 1);
+
+    east.desk.catalogue.mark_restored(&Restored::default());
+    east.desk.change(usual(), Vec::new()).unwrap();
+    east.configure();
+
+    assert_eq!(east.bench.acquire(1, 1).len(), 1);
 }
 
 #[test]

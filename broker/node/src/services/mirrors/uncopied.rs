@@ -97,14 +97,6 @@ pub(super) fn split_consumers(link: &ClusterLink, survey: &SourceSurvey) -> Opti
     )
 }
 
-pub(super) fn perishable(topology: &Topology, all: &[Address]) -> Option<UncopiedState> {
-    counted(
-        "queues whose messages can expire or overflow before their consumers are here",
-        all.iter().filter(|it| topology.is_perishable(it)),
-        "if each message counts, stop their publishers first",
-    )
-}
-
 pub(super) fn sessions_in_use(clients: Vec<String>) -> Option<UncopiedState> {
     let kind = "MQTT sessions whose client ids are connected to this cluster";
     counted(kind, clients, "disconnect these clients")
