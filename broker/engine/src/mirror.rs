@@ -25,7 +25,7 @@ pub use copied::{
 pub use delayed::{
     DelayChange, DelayFacts, DelayKey, DelaySource, DelayStep, DelayedIds, ExchangeStage,
 };
-pub use facts::{FormerSource, KAFKA_LOGS, MirrorFacts, MirrorFault, SourceMark};
+pub use facts::{FormerSource, KAFKA_LOGS, Leeway, MirrorFacts, MirrorFault, SourceMark};
 pub(crate) use lanes::LaneCopies;
 pub use lanes::{LaneFacts, LaneKey, LaneStep};
 pub use role::{Demoted, Demotion, LinkRole, MirrorSource, Promotion};

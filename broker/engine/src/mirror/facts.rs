@@ -41,6 +41,35 @@ pub struct MirrorFacts {
     pub is_drained: bool,
 }
 
+/// How far a queue is from dropping or refusing a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leeway {
+    /// True if a promotion has stopped its deliveries.
+    pub is_stopped: bool,
+    /// Percent that are left of its time and of its room; `None` if the end is far.
+    pub left: [Option<u64>; 2],
+}
+
+impl Leeway {
+    /// A queue that has never had this much is at its end anyway, and no hurry would save it.
+    const PERCENT_MIN: u64 = 10;
+
+    /// Keeps the most that the queue has had since just before its stop, and returns how many
+    /// percent of that are used up now.
+    pub fn follow(&mut self, now: Self) -> u64 {
+        if !now.is_stopped {
+            *self = now;
+        }
+        let used = |(most, left): (&mut Option<u64>, Option<u64>)| {
+            *most = left.max(*most);
+            let most = most.filter(|it| *it >= Self::PERCENT_MIN)?;
+            Some((most - left?).saturating_mul(100) / most)
+        };
+        let all = self.left.iter_mut().zip(now.left).filter_map(used);
+        all.max().unwrap_or(0)
+    }
+}
+
 /// The state of a source's log. Take it after reading the messages that it goes with, so that it
 /// explains all that the read has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

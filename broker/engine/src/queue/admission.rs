@@ -282,7 +282,7 @@ impl Queue {
     /// The messages that count against the limits. In a queue that displaces, those that are
     /// leaving count apart: otherwise a new dead letter would make no room. So do those that wait
     /// for a missing exchange.
-    fn counted_load(&self) -> Load {
+    pub(super) fn counted_load(&self) -> Load {
         let (messages, bytes) = (0, self.ledger.spans().overhead());
         let mut staying = self.load().without(Load { messages, bytes });
         if self.displaces() || self.spec.rules.sheds_dead {

@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::{Range, RangeInclusive};
 
-use millrace_types::{Elapsed, Offset, Refusal, Stamp, mutant};
+use millrace_types::{Elapsed, Offset, Refusal, Stamp, Wall, mutant};
 
 use super::ledger::{DeliveryState, Entering, Exception, Ledger};
 use super::{Queue, Way};
@@ -13,14 +13,16 @@ use crate::balance::Fate;
 use crate::command::LeaseId;
 use crate::marks::Mark;
 use crate::mirror::{
-    BindingCursor, Demotion, FailedMessage, LinkRole, MirrorAppend, MirrorFacts, PAGE_FAILED_MAX,
-    ProgressPage,
+    BindingCursor, Demotion, FailedMessage, Leeway, LinkRole, MirrorAppend, MirrorFacts,
+    PAGE_FAILED_MAX, ProgressPage,
 };
 use crate::outcome::Outcome;
 use crate::removed::{Exit, ExitCounts};
 
 /// Upper bound of the single messages and runs that one command removes.
 const REMOVED_MAX: usize = 8_192;
+/// An expiry counts for the leeway from this time before it.
+const EXPIRY_NEAR_MS: u64 = 30_000;
 
 impl Queue {
     /// True if the queue's bindings copy nothing: it is frozen, a standby, or handed over.
@@ -51,6 +53,27 @@ impl Queue {
         let mut held = self.ledger.leases().take(count).map(|it| it.0);
         let first = held.next()?;
         Some(first..=held.last().unwrap_or(first))
+    }
+
+    /// `None` unless the queue has consumers, and a limit or a near expiry. Consumers that poll are
+    /// known only by what they have accepted.
+    #[must_use]
+    pub fn leeway(&self, now: Wall) -> Option<Leeway> {
+        let dropped = self.removed.by(Exit::Expired) + self.removed.by(Exit::Displaced);
+        let is_consumed = self.sessions.has_consumers()
+            || self.ledger.leased() > 0
+            || self.removed.by(Exit::Accepted) > dropped;
+        let (is_stopped, load) = (self.has_reached(Demotion::Draining), self.counted_load());
+        let percent = |part: u64, whole| part.saturating_mul(100).checked_div(whole);
+        let room = |max: Option<u64>, used| percent(max?.saturating_sub(used), max?);
+        let messages = room(self.spec.messages_max, load.messages);
+        let room = (messages.into_iter()).chain(room(self.spec.bytes_max, load.bytes));
+        let near_ms = EXPIRY_NEAR_MS.min(self.spec.rules.ttl_ms.unwrap_or(u64::MAX));
+        let time = (self.ledger.expiry_from(now))
+            .and_then(|it| percent(it.millis_since(now), near_ms))
+            .filter(|it| *it <= 100 && is_stopped && self.ledger.ready() > 0);
+        let left = [time, room.min()];
+        (is_consumed && left != [None; 2]).then_some(Leeway { is_stopped, left })
     }
 
     /// The priority, times and key that count for an unsettled message.

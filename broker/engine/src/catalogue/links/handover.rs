@@ -16,12 +16,13 @@ use super::{LinkStage, link_matches, pattern, with_role};
 use crate::catalogue::room::within;
 use crate::catalogue::{Catalogue, Declared, DeclaredSpec, Topology};
 use crate::mirror::{Demoted, Demotion, LinkRole};
-use crate::spec::Overflow;
 
 /// The feature level from which on attempts are stored.
 pub const HANDOVER_LEVEL: u32 = 6;
-/// A time to live that can pass during a promotion.
-const PERISHABLE_MS: u64 = 180_000;
+/// A time to live and limits that a queue can well reach during a promotion.
+const PERISHABLE_MS: u64 = 90_000;
+const PERISHABLE_MESSAGES: u64 = 10_000;
+const PERISHABLE_BYTES: u64 = 16 << 20;
 /// Upper bound of a source's handovers. The oldest of those without effect makes room.
 const HANDOVERS_MAX: usize = 128;
 /// Without such a time, a refusal would count as damage, for which no publish waits.
@@ -49,8 +50,8 @@ pub enum HandoverStage {
     Announced,
     /// As `Demotion::Draining`.
     Draining,
-    /// Declarations wait, and so do publishes that can reach a stored topic or a perishable queue.
-    /// Open transactions can end, and groups commit the ends, while other publishers go on.
+    /// Declarations wait, and so do publishes that can reach a stored topic. Open transactions can
+    /// end, and groups commit the ends, while the publishers of queues go on.
     TopicsClosed,
     /// The members of groups are removed, and cannot join again.
     Dismissing,
@@ -264,28 +265,25 @@ impl Topology {
         })
     }
 
-    /// True for a linked queue that can drop messages if it delivers none during a promotion. That
-    /// of an MQTT group has room for more than arrives in this time.
+    /// True for a queue that can soon drop or refuse messages if it delivers none.
     #[must_use]
     pub fn is_perishable(&self, address: &Address) -> bool {
-        let spec = self.objects.get(address).map(|it| &*it.spec);
-        let Some(DeclaredSpec::Queue(queue)) = spec.filter(|it| !is_exclusive(it)) else {
+        let Some(DeclaredSpec::Queue(queue)) = self.objects.get(address).map(|it| &*it.spec) else {
             return false;
         };
-        let (rules, limits) = (&queue.rules, &queue.limits);
-        let is_limited = limits.messages_max.or(limits.bytes_max).is_some();
-        rules.ttl_ms.is_some_and(|it| it <= PERISHABLE_MS)
-            || is_limited && rules.overflow != Overflow::Reject && !rules.is_of_group()
+        let is_within = |own: Option<u64>, max| own.is_some_and(|it| it <= max);
+        is_within(queue.rules.ttl_ms, PERISHABLE_MS)
+            || is_within(queue.limits.messages_max, PERISHABLE_MESSAGES)
+            || is_within(queue.limits.bytes_max, PERISHABLE_BYTES)
     }
 
     /// The stage of a handover from which on publishes to an address wait.
     #[must_use]
     pub fn closing_stage(&self, address: &Address) -> HandoverStage {
         let is_stored_topic = |it: &Address| !it.is_queue() && !self.logs(it).is_empty();
-        // A monitor's temporary queue must not hold up the publishers of an exchange.
-        let lasts = |it: &Address| self.rules(it).is_some_and(|it| !it.auto_delete);
-        let is_early = |it: &Address| is_stored_topic(it) || self.is_perishable(it) && lasts(it);
-        match is_early(address) || self.reached_from(address).into_iter().any(is_early) {
+        match is_stored_topic(address)
+            || self.reached_from(address).into_iter().any(is_stored_topic)
+        {
             true => HandoverStage::TopicsClosed,
             false => HandoverStage::Closed,
         }

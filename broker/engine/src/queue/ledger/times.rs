@@ -119,6 +119,11 @@ impl Ledger {
         times.into_iter().flatten().min()
     }
 
+    /// The first expiry that is not before a time.
+    pub(crate) fn expiry_from(&self, from: Wall) -> Option<Wall> {
+        Some(self.aside.as_ref()?.expiries.first_from(from)?.0)
+    }
+
     /// A range of messages that have expired.
     pub(crate) fn expired(&self, now: Wall) -> Option<Range<Offset>> {
         let (first, run) = self.aside.as_ref()?.expiries.due(now)?;

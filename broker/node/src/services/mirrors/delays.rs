@@ -19,6 +19,7 @@ use millrace_types::{Address, ErrorCode, Offset, Refusal, ShardId};
 use super::book::{Halt, ObjectHalts};
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
+use super::promoting::UNFINISHED;
 use super::remote::RemoteSource;
 use super::state_calls::{CopyKey, StateCall, StateQuery};
 use super::state_serving::held_page;
@@ -169,7 +170,7 @@ impl LinkDriver {
         let (now, mut noted) = (self.mirrors.host.now(), Ok(()));
         self.book
             .send_modify(|it| noted = it.note_waiting(late, now));
-        noted.map_err(not_yet)?;
+        noted.map_err(|it| not_yet(it).with("reason", UNFINISHED))?;
         if self.book.borrow().revision < Some(revision) {
             self.doubt.notify_one();
             self.await_book(|book| book.revision >= Some(revision))

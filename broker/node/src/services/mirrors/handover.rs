@@ -1,7 +1,7 @@
 //! The source's side of a planned promotion: its steps, what would keep it from ending, and the
 //! order that takes it back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -117,6 +117,11 @@ impl Mirrors {
                     shown.held.insert(queue, offsets);
                 }
             }
+            for (queue, leeway) in found.leeways {
+                if rights.has(LinkRight::Browse(queue.clone())).await? {
+                    shown.leeways.insert(queue, leeway);
+                }
+            }
             for (group, topics) in found.running {
                 if !rights.has(LinkRight::BrowseGroup(group.clone())).await? {
                     continue;
@@ -141,11 +146,12 @@ impl Mirrors {
         shard: ShardId,
         patterns: Vec<String>,
     ) -> Result<SourceSurvey, Refusal> {
+        let now = self.time_of_day().wall;
         let look = move |shard: &Shard| {
             let linked = || (shard.queues()).filter(|it| link_matches(&patterns, it.address()));
             let queues = linked().filter(|it| it.is_finishing());
             let held = linked().filter_map(|it| Some((it.held_offsets()?, it.address().clone())));
-            let held = BTreeMap::from_iter(held.map(|it| (it.1, it.0)).take(NAMES_MAX));
+            let leeways = linked().filter_map(|it| Some((it.leeway(now)?, it.address().clone())));
             let running = shard
                 .groups()
                 .after(None, None)
@@ -163,11 +169,15 @@ impl Mirrors {
                         .take(NAMES_MAX)
                         .map(|it| (it.log(), it.address().clone(), it.finishing())),
                 ),
-                BTreeMap::from_iter(running.take(NAMES_MAX)),
-                held,
+                SourceSurvey {
+                    unfinished: BTreeSet::new(),
+                    running: running.take(NAMES_MAX).collect(),
+                    held: held.map(|it| (it.1, it.0)).take(NAMES_MAX).collect(),
+                    leeways: leeways.map(|it| (it.1, it.0)).take(NAMES_MAX).collect(),
+                },
             )
         };
-        let (mut queues, running, held) = self.ask_current(shard, look).await?;
+        let (mut queues, mut survey) = self.ask_current(shard, look).await?;
         let until = self.host.now() + FINISH_WITHIN;
         while !queues.is_empty() && self.host.now() < until {
             self.host.sleep(LOOK_EVERY).await;
@@ -178,11 +188,8 @@ impl Mirrors {
             };
             queues = self.ask(shard, look).await?;
         }
-        Ok(SourceSurvey {
-            unfinished: queues.into_iter().map(|it| it.1).collect(),
-            running,
-            held,
-        })
+        survey.unfinished.extend(queues.into_iter().map(|it| it.1));
+        Ok(survey)
     }
 }
 

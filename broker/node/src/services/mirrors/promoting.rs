@@ -1,6 +1,6 @@
 //! A planned promotion: stops the source step by step, copies the rest, and raises the epoch. After
-//! any failure it begins again, and the source ignores the steps that it has taken. At a deadline
-//! it is cancelled.
+//! any failure it begins again, and the source ignores the steps that it has taken. At a deadline,
+//! or if the source cannot finish its work, it is cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -16,6 +16,7 @@ use millrace_engine::mirror::{Demotion, MirrorFacts, Promotion};
 use millrace_proto::v1::UncopiedState;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 
+use super::draining::{Patience, SourcePause};
 use super::driver::{LinkDriver, PAUSE};
 use super::flushing::waiting_text;
 use super::remote::RemoteSource;
@@ -25,12 +26,16 @@ use super::wire::{FlushFor, FlushOrder, NAMES_MAX, SourceCall, SourceSurvey};
 use super::{invalid, uncopied};
 use crate::base::refusals::not_yet;
 
-/// How long workers may take for the messages that they hold, and then groups for their commits.
-pub(super) const FINISH_WITHIN: Duration = Duration::from_secs(30);
-/// How long members may take for their first commit in a partition, and to hear that they are
-/// dismissed. Kafka's clients commit every 5 s, and send a heartbeat every 3 s. Some never commit.
-/// Open transactions get as long.
-const REACT_WITHIN: Duration = Duration::from_secs(7);
+const COMMITS: Patience = Patience::new(30, 60);
+/// For open transactions, and for the first commit in a partition. Kafka's clients commit every
+/// 5 s. Some never commit.
+const FIRST_COMMITS: Patience = Patience::new(7, 60);
+/// For members to hear that they are dismissed. Kafka's clients send a heartbeat every 3 s.
+const DISMISSALS: Patience = Patience::new(7, 75);
+/// How long a stopped source may have work that does not end. A full queue stays full there.
+const UNFINISHED_MAX: Duration = Duration::from_secs(5);
+/// The `reason` of a refusal for such work.
+pub(super) const UNFINISHED: &str = "unfinished";
 /// How long the copying of the backlog may stand still.
 const BACKLOG_DEADLINE: Duration = Duration::from_secs(90);
 /// How long the source may be stopped for an attempt, in part or whole.
@@ -46,16 +51,13 @@ pub(super) type AttemptNumber = Option<u64>;
 impl RemoteSource {
     /// Refuses if the source would refuse a step, or could not finish its work. The permissions of
     /// objects that it does not show count too: only with them is it certain that these are
-    /// deleted. Returns the consumers that neither cluster could serve afterwards, and the queues
-    /// that cannot wait long for theirs.
-    pub(super) async fn check_promotion(&self) -> Result<Vec<UncopiedState>, Refusal> {
+    /// deleted. Returns the consumers that neither cluster could serve afterwards.
+    pub(super) async fn check_promotion(&self) -> Result<Option<UncopiedState>, Refusal> {
         let mut all = members(self.mirrors.view().topology()?, &self.link);
         all.retain(|it| self.link.matches(it));
         let (demoted, groups) = (self.demote(&all, None), self.check_groups());
         let ((), survey, ()) = try_join3(demoted, self.check_work(), groups).await?;
-        let split = uncopied::split_consumers(&self.link, &survey);
-        let perishable = uncopied::perishable(self.mirrors.view().topology()?, &all);
-        Ok(split.into_iter().chain(perishable).collect())
+        Ok(uncopied::split_consumers(&self.link, &survey))
     }
 
     pub(super) async fn begin_promotion(&self) -> Result<(), Refusal> {
@@ -185,7 +187,7 @@ impl RemoteSource {
         flushed?;
         let survey = survey?;
         match survey.unfinished.first() {
-            Some(queue) => Err(invalid(format!(
+            Some(queue) => Err(unfinished(format!(
                 "{queue} has work at the source that does not end: dead letters whose target is \
                  missing or full, a purge, or a removed binding that still copies"
             ))),
@@ -202,7 +204,7 @@ impl RemoteSource {
         let order = FlushOrder::new(FlushFor::Promotion, BTreeSet::new());
         let (_, late) = self.flush_around(order).await?;
         late.first_key_value().map_or(Ok(()), |(target, messages)| {
-            Err(invalid(waiting_text(target, *messages)))
+            Err(unfinished(waiting_text(target, *messages)))
         })
     }
 }
@@ -221,14 +223,14 @@ impl LinkDriver {
             }
             ends = now;
         };
-        if outcome == Some(true) {
+        if outcome == Some(Ok(())) {
             let stopping = self.insist(attempt, AttemptPhase::Stop);
             deadline = STOP_DEADLINE;
             outcome = host.within(deadline, stopping).await;
         }
         let failure = match outcome {
-            Some(true) => return Ok(()),
-            Some(false) => RECLAIMED.to_owned(),
+            Some(Ok(())) => return Ok(()),
+            Some(Err(failure)) => failure,
             None => {
                 let why = self.book.borrow().round_problem.clone();
                 let why = why.unwrap_or_else(|| "messages do not arrive".to_owned());
@@ -256,20 +258,25 @@ impl LinkDriver {
         behind.map(|it| it.end).collect()
     }
 
-    /// Repeats a phase until it succeeds. False if the source has ended the attempt.
-    async fn insist(&self, attempt: AttemptNumber, phase: AttemptPhase) -> bool {
+    /// Repeats a phase until it succeeds. The error says why the attempt has to end.
+    async fn insist(&self, attempt: AttemptNumber, phase: AttemptPhase) -> Result<(), String> {
+        let (mut has_stopped, mut unfinished_since) = (false, None);
         loop {
             let done = match phase {
                 AttemptPhase::Backlog => self.copy_backlog(attempt).await,
-                AttemptPhase::Stop => self.take_over(attempt).await,
+                AttemptPhase::Stop => self.take_over(attempt, &mut has_stopped).await,
             };
-            match done {
-                Ok(()) => return true,
-                Err(refusal) if refusal.message == RECLAIMED => return false,
-                Err(refusal) => self.book.send_modify(|it| {
-                    it.round_problem = Some(refusal.message);
-                }),
+            let (Err(refusal), now) = (done, self.mirrors.host.now()) else {
+                return Ok(());
+            };
+            let is_unfinished = (refusal.metadata.get("reason")).is_some_and(|it| it == UNFINISHED);
+            unfinished_since =
+                (is_unfinished && has_stopped).then(|| unfinished_since.unwrap_or(now));
+            let why = refusal.message;
+            if why == RECLAIMED || unfinished_since.is_some_and(|it| now - it >= UNFINISHED_MAX) {
+                return Err(why);
             }
+            self.book.send_modify(|it| it.round_problem = Some(why));
             self.doubt.notify_one();
             self.mirrors.host.sleep(PAUSE).await;
         }
@@ -283,7 +290,11 @@ impl LinkDriver {
         self.await_state().await
     }
 
-    async fn take_over(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
+    async fn take_over(
+        &self,
+        attempt: AttemptNumber,
+        has_stopped: &mut bool,
+    ) -> Result<(), Refusal> {
         self.copy_backlog(attempt).await?;
         if !self.book.borrow().busy_groups.is_empty() {
             self.round(&mut AppliedProgress::default()).await?;
@@ -293,6 +304,7 @@ impl LinkDriver {
         // A pass misses a source that is rolled back if both ends are equal.
         let pairs = self.book.borrow().pairs();
         Box::pin(self.check_sources(&pairs)).await?;
+        *has_stopped = true;
         self.stop_source(attempt, &copied).await?;
         let pairs = self.book.borrow().pairs();
         if self.round(&mut AppliedProgress::default()).await? {
@@ -330,14 +342,14 @@ impl LinkDriver {
     }
 
     async fn stop_source(&self, attempt: AttemptNumber, all: &[Address]) -> Result<(), Refusal> {
-        let source = &self.source;
-        Box::pin(self.drain_source(attempt)).await?;
+        let (source, mut pause) = (&self.source, SourcePause::new(self, attempt));
+        Box::pin(pause.drain_source()).await?;
         // The workers may have left work that cannot end, and publishers are still served.
         source.check_work().await?;
         // Each step also stops the queues that were declared meanwhile.
         let close = |stage| async move { source.stop(attempt, stage, &self.copied()?).await };
         if close(HandoverStage::TopicsClosed).await? {
-            self.stop_groups(attempt).await?;
+            Box::pin(self.stop_groups(attempt, pause)).await?;
             close(HandoverStage::Closed).await?;
             self.mirrors.host.sleep(LAST_PUBLISHES).await;
         }
@@ -349,7 +361,7 @@ impl LinkDriver {
             let what = "dead letters, commits, transactions or removed bindings";
             self.wait(format!("{busy} still has {what} to finish at the source"))
                 .await;
-            source.flush().await?;
+            source.check_work().await?;
         }
         source.flush().await?;
         source.stop(attempt, HandoverStage::Stopped, all).await?;
@@ -357,25 +369,29 @@ impl LinkDriver {
     }
 
     /// Waits until the source's transactions and groups have committed, and dismisses the members.
-    async fn stop_groups(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
+    async fn stop_groups(
+        &self,
+        attempt: AttemptNumber,
+        mut pause: SourcePause<'_>,
+    ) -> Result<(), Refusal> {
         let (source, host) = (&self.source, &self.mirrors.host);
         let closed = host.now();
         while let Some(id) = source.open_transaction().await?
-            && host.now() < closed + REACT_WITHIN
+            && pause.may_wait(closed, FIRST_COMMITS).await?
         {
             let why = format!("the transaction of {} is open at the source", id.name());
             self.wait(why).await;
         }
         while let Some(group) = self.uncommitted_group(closed).await?
-            && host.now() < closed + FINISH_WITHIN
+            && pause.may_wait(closed, COMMITS).await?
         {
             let why = format!("{group} has not committed the last records at the source");
             self.wait(why).await;
         }
         source.stop(attempt, HandoverStage::Dismissing, &[]).await?;
-        let until = host.now() + REACT_WITHIN;
+        let dismissed = host.now();
         while let Some((group, _)) = source.survey().await?.running.pop_first()
-            && host.now() < until
+            && pause.may_wait(dismissed, DISMISSALS).await?
         {
             let why = format!("{group} still has members at the source");
             self.wait(why).await;
@@ -400,7 +416,7 @@ impl LinkDriver {
                 .map(|it| (pair.index, it.stable_end));
             ends.entry(&*pair.address).or_default().extend(end);
         }
-        let awaits_first = self.mirrors.host.now() < closed + REACT_WITHIN;
+        let awaits_first = self.mirrors.host.now() < closed + FIRST_COMMITS.time;
         let is_behind = |group: &GroupName, topic: &Address| {
             let cursors = groups.get(group).and_then(|it| it.get(topic));
             ends.get(topic).into_iter().flatten().any(|(index, end)| {
@@ -426,7 +442,7 @@ impl LinkDriver {
             return Err(invalid(text));
         }
         if let Some((_, text)) = book.stuck().pop_first() {
-            return Err(invalid(text));
+            return Err(unfinished(text));
         }
         if let Some(group) = book.busy_groups.first() {
             return Err(busy(group));
@@ -464,6 +480,10 @@ impl LinkDriver {
 enum AttemptPhase {
     Backlog,
     Stop,
+}
+
+fn unfinished(text: String) -> Refusal {
+    invalid(text).with("reason", UNFINISHED)
 }
 
 pub(super) fn busy(group: &str) -> Refusal {

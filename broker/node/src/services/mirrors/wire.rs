@@ -11,7 +11,7 @@ use bytes::Bytes;
 use millrace_engine::catalogue::{HandoverStage, SourceObject};
 use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::mirror::{
-    DelayFacts, DelayKey, DelaySource, Demotion, MirrorAppend, MirrorChange, ProgressPage,
+    DelayFacts, DelayKey, DelaySource, Demotion, Leeway, MirrorAppend, MirrorChange, ProgressPage,
     SourceMark,
 };
 use millrace_engine::transaction::Ticket;
@@ -138,6 +138,8 @@ pub(super) struct SourceSurvey {
     pub(super) running: BTreeMap<GroupName, BTreeSet<Address>>,
     /// The queues of which workers hold messages, with the first and the last of these.
     pub(super) held: BTreeMap<Address, RangeInclusive<Offset>>,
+    /// The queues that have a `Queue::leeway`.
+    pub(super) leeways: BTreeMap<Address, Leeway>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use millrace_engine::group::{Committer, GroupFault};
 
+use super::workers::BRIEF;
 use super::*;
 use crate::model::groups::beats::{FoundTopic, FoundTopics, MemberBeat, TopicNames};
 use crate::model::groups::calls::{JoinGroup, MemberCall, MemberClaim, MemberReply, NamedBytes};
@@ -61,6 +62,25 @@ impl Site {
             ..MemberBeat::default()
         }
     }
+}
+
+#[test]
+fn the_wait_for_a_silent_member_ends_before_the_messages_of_a_stopped_queue_expire() {
+    sites(77, |east, west| async move {
+        east.declare_with(|it| it.rules.ttl_ms = Some(15_000)).await;
+        west.follows().await;
+        east.publish(BRIEF, "done").await.unwrap();
+        east.accept_one(BRIEF).await;
+        let first = MemberCall::Beat(Box::new(east.first_beat()));
+        east.call_as_member(first).await.unwrap();
+        west.promote(Mode::Planned).await.unwrap();
+        west.shows(|it| it.problem.contains("not committed")).await;
+
+        east.publish(BRIEF, "in time").await.unwrap();
+
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        assert_eq!(west.take(BRIEF).await, ["in time"]);
+    });
 }
 
 #[test]

@@ -2,15 +2,34 @@
 
 use futures::future::{Either, join_all, select};
 use millrace_engine::catalogue::DeclaredQueue;
-use millrace_engine::spec::Overflow;
 
+use super::exchanges::{DELAYED, DUE};
 use super::*;
 
-const BRIEF: &str = "queue/shop/brief";
+pub(super) const BRIEF: &str = "queue/shop/brief";
 
 impl Site {
-    async fn declare_with(&self, change: impl FnOnce(&mut DeclaredQueue)) {
+    pub(super) async fn declare_with(&self, change: impl FnOnce(&mut DeclaredQueue)) {
         self.0.declare(vec![queue_with(BRIEF, change)]).await;
+    }
+
+    /// A delayed exchange, whose queue refuses more than some messages.
+    async fn declare_due(&self, messages_max: u64) {
+        self.declare_delayed().await;
+        let mut due = bound(DUE, DELAYED, "#");
+        if let DeclaredSpec::Queue(queue) = &mut due.spec {
+            queue.limits.messages_max = Some(messages_max);
+        }
+        self.0.declare(vec![due]).await;
+    }
+
+    /// Begins a planned promotion that waits for the only job of a queue.
+    async fn waits_for_job_in(&self, source: &Self, queue: &str) {
+        self.follows().await;
+        source.publish(queue, "job").await.unwrap();
+        assert_eq!(source.take(queue).await, ["job"]);
+        self.promote(Mode::Planned).await.unwrap();
+        self.shows(|it| it.problem.contains("still hold")).await;
     }
 }
 
@@ -55,16 +74,12 @@ fn a_perishable_queue_outlasts_the_jobs_of_the_others() {
 #[test]
 fn a_perishable_queue_outlasts_the_job_of_one_that_is_declared_in_its_turn() {
     sites(74, |east, west| async move {
-        let perishable = |it| queue_with(it, |it| it.rules.ttl_ms = Some(100_000));
+        let perishable = |it| queue_with(it, |it| it.rules.ttl_ms = Some(90_000));
         let (slow, late) = ("queue/shop/slow", "queue/shop/late");
         east.0
             .declare(vec![perishable(BRIEF), perishable(slow)])
             .await;
-        west.follows().await;
-        east.publish(slow, "job").await.unwrap();
-        assert_eq!(east.take(slow).await, ["job"]);
-        west.promote(Mode::Planned).await.unwrap();
-        west.shows(|it| it.problem.contains("still hold")).await;
+        west.waits_for_job_in(&east, slow).await;
         east.pass_seconds(20).await;
         east.0.declare(vec![queue(late)]).await;
         east.publish(late, "job").await.unwrap();
@@ -79,35 +94,71 @@ fn a_perishable_queue_outlasts_the_job_of_one_that_is_declared_in_its_turn() {
 }
 
 #[test]
-fn queues_that_drop_messages_soon_are_named_and_take_none_while_groups_commit() {
+fn a_slow_job_is_cut_short_before_the_messages_behind_it_expire() {
     sites(71, |east, west| async move {
-        let capped = |it: &mut DeclaredQueue| {
-            it.limits.messages_max = Some(100);
-            it.rules.overflow = Overflow::DropOldest;
-        };
-        let (latest, daily) = ("queue/shop/latest", "queue/shop/daily");
-        // AMQP's queues have this overflow also without a limit.
-        let long = queue_with(daily, |it| {
-            (it.rules.ttl_ms, it.rules.overflow) = (Some(86_400_000), Overflow::DropOldest);
-        });
-        east.0.declare(vec![queue_with(latest, capped), long]).await;
-        east.declare_with(|it| it.rules.ttl_ms = Some(10_000)).await;
+        east.declare_with(|it| it.rules.ttl_ms = Some(15_000)).await;
+        west.waits_for_job_in(&east, BRIEF).await;
+
+        east.publish(BRIEF, "in time").await.unwrap();
+
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        assert!(west.take(BRIEF).await.contains(&"in time".to_owned()));
+    });
+}
+
+#[test]
+fn a_slow_job_is_cut_short_before_delayed_messages_fill_its_queue() {
+    sites(75, |east, west| async move {
+        east.declare_due(20).await;
+        west.waits_for_job_in(&east, DUE).await;
+
+        let steady = Vec::from_iter((1..=25).map(|it| it * 1_000));
+        east.delay(&steady).await.unwrap();
+
+        let status = west.shows(|it| it.stage() != Stage::Promoting).await;
+        assert_eq!(status.stage(), Stage::Promoted, "{status:?}");
+    });
+}
+
+#[test]
+fn a_queue_that_overflows_anyway_cuts_no_job_short() {
+    sites(78, |east, west| async move {
+        east.declare_with(|it| it.limits.messages_max = Some(20))
+            .await;
+        for _ in 0..20 {
+            east.publish(BRIEF, "backlog").await.unwrap();
+        }
+        east.accept_one(BRIEF).await;
         west.follows().await;
-        let asked = v1::PromoteLinkRequest {
-            name: "dr".into(),
-            mode: Mode::Planned.into(),
-            dry_run: true,
-            topics: Vec::new(),
-        };
+        let broker = east.0.broker(east.leader(BRIEF).await);
+        let job = broker.receive(receive(BRIEF, 1, SOON / 2)).await.unwrap();
+        west.promote(Mode::Planned).await.unwrap();
+        west.shows(|it| it.problem.contains("still hold")).await;
 
-        let forecast = west.broker().promote_link(asked).await.unwrap();
+        east.publish(BRIEF, "last").await.unwrap();
+        east.pass_seconds(10).await;
 
-        let named = Vec::from_iter(forecast.uncopied.iter().flat_map(|it| &it.examples));
-        assert_eq!(named, [BRIEF, latest]);
-        let view = east.broker().catalogue().borrow().clone();
-        let stage = |it| view.topology().unwrap().closing_stage(&address(it));
-        let waits_with_topics = [BRIEF, latest, daily].map(|it| stage(it) == stage(TOPIC));
-        assert_eq!(waits_with_topics, [true, true, false]);
+        let tags = vec![settle_tag(&job[0], Settle::Accept)];
+        broker.settle(None, tags).await.remove(0).unwrap();
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        assert_eq!(west.take(BRIEF).await.len(), 19);
+    });
+}
+
+#[test]
+fn a_promotion_that_waits_for_room_in_a_stopped_queue_is_soon_cancelled() {
+    sites(76, |east, west| async move {
+        east.declare_due(2).await;
+        west.waits_for_job_in(&east, DUE).await;
+
+        east.delay(&[100; 5]).await.unwrap();
+
+        let began = east.0.host.elapsed();
+        let failed = west.shows(|it| !it.promotion_failure.is_empty()).await;
+        assert!(east.0.host.elapsed() - began < Duration::from_secs(20));
+        assert!(failed.promotion_failure.contains(DUE), "{failed:?}");
+        west.shows(|it| it.stage() == Stage::Copying).await;
+        assert_eq!(east.take(JOBS).await, ["1", "2"]);
     });
 }
 
