@@ -51,19 +51,29 @@ pub struct Leeway {
 }
 
 impl Leeway {
-    /// A queue that has never had this much is at its end anyway, and no hurry would save it.
+    /// Of an empty queue.
+    pub const WHOLE: Self = Self {
+        is_stopped: false,
+        left: [Some(100); 2],
+    };
+
+    /// A queue that has less than this while it delivers is at its end anyway.
     const PERCENT_MIN: u64 = 10;
 
     /// Keeps the most that the queue has had since just before its stop, and returns how many
-    /// percent of that are used up now.
+    /// percent of that are used up now. Keeps 0 where no hurry would help.
     pub fn follow(&mut self, now: Self) -> u64 {
+        self.is_stopped = now.is_stopped;
         if !now.is_stopped {
-            *self = now;
+            let worth = |left| if left < Self::PERCENT_MIN { 0 } else { left };
+            self.left = now.left.map(|it| it.map(worth));
+            return 0;
         }
         let used = |(most, left): (&mut Option<u64>, Option<u64>)| {
-            *most = left.max(*most);
-            let most = most.filter(|it| *it >= Self::PERCENT_MIN)?;
-            Some((most - left?).saturating_mul(100) / most)
+            if *most != Some(0) {
+                *most = left.max(*most);
+            }
+            ((*most)?.saturating_sub(left?).saturating_mul(100)).checked_div((*most)?)
         };
         let all = self.left.iter_mut().zip(now.left).filter_map(used);
         all.max().unwrap_or(0)

@@ -59,10 +59,11 @@ impl Queue {
     /// known only by what they have accepted.
     #[must_use]
     pub fn leeway(&self, now: Wall) -> Option<Leeway> {
-        let dropped = self.removed.by(Exit::Expired) + self.removed.by(Exit::Displaced);
         let is_consumed = self.sessions.has_consumers()
             || self.ledger.leased() > 0
-            || self.removed.by(Exit::Accepted) > dropped;
+            || self.removed.by(Exit::Accepted) > 0;
+        // Celery's workers get heartbeats through such queues. These are worth no repeated job.
+        let is_temporary = self.spec.rules.auto_delete && self.spec.rules.unused_ttl_ms.is_some();
         let (is_stopped, load) = (self.has_reached(Demotion::Draining), self.counted_load());
         let percent = |part: u64, whole| part.saturating_mul(100).checked_div(whole);
         let room = |max: Option<u64>, used| percent(max?.saturating_sub(used), max?);
@@ -71,9 +72,9 @@ impl Queue {
         let near_ms = EXPIRY_NEAR_MS.min(self.spec.rules.ttl_ms.unwrap_or(u64::MAX));
         let time = (self.ledger.expiry_from(now))
             .and_then(|it| percent(it.millis_since(now), near_ms))
-            .filter(|it| *it <= 100 && is_stopped && self.ledger.ready() > 0);
+            .filter(|it| *it <= 100 && self.ledger.ready() > 0);
         let left = [time, room.min()];
-        (is_consumed && left != [None; 2]).then_some(Leeway { is_stopped, left })
+        (is_consumed && !is_temporary && left != [None; 2]).then_some(Leeway { is_stopped, left })
     }
 
     /// The priority, times and key that count for an unsettled message.

@@ -6,7 +6,7 @@ use millrace_engine::catalogue::{
     SourceObject,
 };
 use millrace_engine::command::Entry;
-use millrace_engine::mirror::{CopyChange, CopyStep, KAFKA_LOGS, LaneKey, LaneStep};
+use millrace_engine::mirror::{CopyChange, CopyStep, KAFKA_LOGS, LaneKey, LaneStep, Leeway};
 use millrace_engine::outbox::{LaneTarget, TargetKind};
 use millrace_engine::{CatalogueCommand, CatalogueEntry, Restored};
 use millrace_types::Stamp;
@@ -66,6 +66,42 @@ fn copies_of_a_lane_come_once_leave_with_their_source_and_join_the_outbox_at_the
     assert_eq!((shard.copied_lanes().count(), shard.held().len()), (0, 3));
     let [late, ..] = steps;
     assert!(matches!(west.apply(late), Outcome::Refused(_)));
+}
+
+#[test]
+fn leeway_counts_unless_it_was_nearly_gone_before_the_stop() {
+    let used = |before: Option<u64>, after: [u64; 2]| {
+        let leeway = |is_stopped, time| Leeway {
+            is_stopped,
+            left: [time, None],
+        };
+        let mut most = Leeway::default();
+        assert_eq!(most.follow(leeway(false, before)), 0);
+        after.map(|it| most.follow(leeway(true, Some(it))))
+    };
+
+    assert_eq!(used(Some(100), [0, 0]), [100, 100], "full at once");
+    assert_eq!(used(None, [8, 4]), [0, 50], "a short time to live");
+    assert_eq!(used(Some(2), [8, 4]), [0, 0], "expiring anyway");
+}
+
+#[test]
+fn only_a_queue_that_has_been_consumed_and_is_not_temporary_has_leeway() {
+    for (is_temporary, is_consumed) in [(false, true), (false, false), (true, true)] {
+        let mut spec = queue_spec();
+        spec.messages_max = Some(10);
+        spec.rules.auto_delete = true;
+        spec.rules.unused_ttl_ms = is_temporary.then_some(60_000);
+        let mut bench = Bench::new(spec);
+        bench.publish(4);
+        if is_consumed {
+            bench.acquire(1, 1);
+        }
+
+        let room = bench.queue().leeway(Wall::default()).map(|it| it.left[1]);
+
+        assert_eq!(room, (is_consumed && !is_temporary).then_some(Some(60)));
+    }
 }
 
 #[test]

@@ -91,8 +91,12 @@ impl<'a> SourcePause<'a> {
 
     async fn survey(&mut self) -> Result<SourceSurvey, Refusal> {
         let survey = self.driver.source.survey().await?;
+        (self.leeways).retain(|queue, it| it.is_stopped || survey.leeways.contains_key(queue));
         for (queue, left) in &survey.leeways {
-            let used = self.leeways.entry(queue.clone()).or_default().follow(*left);
+            // An earlier try may have stopped the queue, and it is unknown what it had then.
+            let first = (self.deadlines.is_empty()).then_some(Leeway::WHOLE);
+            let most = self.leeways.entry(queue.clone());
+            let used = most.or_insert(first.unwrap_or_default()).follow(*left);
             if (self.used_percent + 1..=used).contains(&WORKERS.percent) {
                 tracing::warn!(%queue, "the promotion hurries, so that this queue loses nothing");
             }

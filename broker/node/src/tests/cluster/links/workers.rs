@@ -62,7 +62,7 @@ fn a_perishable_queue_outlasts_the_jobs_of_the_others() {
         west.waits_for_worker_of(&east).await;
         east.pass_seconds(25).await;
         assert_eq!(east.take(BOUND).await, ["1", "2"]);
-        east.pass_seconds(10).await;
+        east.pass_seconds(23).await;
 
         east.publish(BRIEF, "in time").await.unwrap();
 
@@ -84,7 +84,7 @@ fn a_perishable_queue_outlasts_the_job_of_one_that_is_declared_in_its_turn() {
         east.0.declare(vec![queue(late)]).await;
         east.publish(late, "job").await.unwrap();
         assert_eq!(east.take(late).await, ["job"]);
-        east.pass_seconds(20).await;
+        east.pass_seconds(26).await;
 
         east.publish(BRIEF, "in time").await.unwrap();
 
@@ -103,6 +103,24 @@ fn a_slow_job_is_cut_short_before_the_messages_behind_it_expire() {
 
         west.shows(|it| it.stage() == Stage::Promoted).await;
         assert!(west.take(BRIEF).await.contains(&"in time".to_owned()));
+    });
+}
+
+#[test]
+fn a_new_driver_hurries_for_a_queue_that_has_filled_up_without_one() {
+    sites(79, |east, west| async move {
+        east.declare_with(|it| it.limits.messages_max = Some(3))
+            .await;
+        west.waits_for_job_in(&east, BRIEF).await;
+        let driver = west.0.leader(ShardId::METADATA, &[0, 1, 2]).await;
+        west.0.kill(driver);
+        let began = east.0.host.elapsed();
+
+        east.publish(BRIEF, "1").await.unwrap();
+        east.publish(BRIEF, "2").await.unwrap();
+
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        assert!(east.0.host.elapsed() - began < Duration::from_secs(20));
     });
 }
 
