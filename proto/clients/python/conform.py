@@ -3,8 +3,6 @@
 Executes commands from stdin and reports events on stdout, as ../conformance/README.md describes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

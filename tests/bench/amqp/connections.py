@@ -242,7 +242,7 @@ async def calls(options: argparse.Namespace) -> None:
         while len(requests) < options.callers:
             await asyncio.sleep(0.01)
         before = Usage(options.pid)
-        count = sum(await asyncio.gather(*map(ask, clients, requests)))
+        count = sum(await asyncio.gather(*map(ask, clients, requests, strict=True)))
         after = Usage(options.pid)
         for server in servers:
             server.cancel()

@@ -205,7 +205,7 @@ def turn(client: Amqp10 | Amqp091, burst: int, seconds: float, pid: int) -> floa
     return (micros(pid) - used) / (client.sent - sent)
 
 
-def start(binary: str, folder: str, port: int) -> "subprocess.Popen[bytes]":
+def start(binary: str, folder: str, port: int) -> subprocess.Popen[bytes]:
     ready = Path(folder, "ready")
     # The environment of the image.
     command = ["env", "MALLOC_MMAP_THRESHOLD_=131072", binary]

@@ -217,7 +217,7 @@ def is_ready(host: str) -> bool:
     try:
         connection.request("GET", "/metrics")
         lines = connection.getresponse().read().decode().splitlines()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False
     finally:
         connection.close()

@@ -25,7 +25,7 @@ class Block:
     place: str
     comments: list[str]
     lines: list[str]
-    sequels: list["Block"] = field(default_factory=list)
+    sequels: list[Block] = field(default_factory=list)
 
     def commands(self) -> list[Command]:
         """The commands, each with the output that the page shows and the marks that apply."""

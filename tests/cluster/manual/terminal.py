@@ -33,7 +33,7 @@ class Terminal:
         )
 
     @classmethod
-    def isolated(cls, scratch: Path, broker: Path) -> "Terminal":
+    def isolated(cls, scratch: Path, broker: Path) -> Terminal:
         """All processes of the shell end with `close`, because they share a PID namespace."""
         home = scratch / "home"
         for path in COPIED:

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pika
 from pika.exceptions import (
@@ -20,7 +20,6 @@ from pika.exceptions import (
 )
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 PASSWORD = Path(sys.argv[2]).read_text() if sys.argv[2:] else "guest"
 PREFETCH = 10
@@ -41,7 +40,7 @@ class Client:
         self.number = 0
         self.inbox: list[Json] | None = None
 
-    def call(self, queue: Json, action: Callable[[], T]) -> T:
+    def call[T](self, queue: Json, action: Callable[[], T]) -> T:
         """Repeats an action until a connection has lasted for it."""
         while True:
             try:

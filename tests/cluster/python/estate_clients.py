@@ -243,7 +243,7 @@ class Clients:
             connection.close()
 
     @contextmanager
-    def device(self, session: str = "") -> Iterator["Device"]:
+    def device(self, session: str = "") -> Iterator[Device]:
         device = Device(self, session)
         try:
             yield device

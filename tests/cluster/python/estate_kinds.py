@@ -14,7 +14,7 @@ from proton import Message, Timeout
 WAITING = ["one", "two", "three"]
 ARN = "arn:aws:{}:us-east-1:default:{}"
 RETRIED = KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.REQUEST_TIMED_OUT
-KINDS: dict[str, type["Kind"]] = {}
+KINDS: dict[str, type[Kind]] = {}
 
 
 class Kind:

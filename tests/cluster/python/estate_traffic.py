@@ -41,7 +41,7 @@ class Period:
     end: float = math.inf
     has_failed: bool = False
 
-    def meets(self, faults: list["Period"]) -> bool:
+    def meets(self, faults: list[Period]) -> bool:
         """An ack may be under way just before a fault, and leaders move back after it."""
         return any(it.start - 2 < self.end and self.start < it.end + 10 for it in faults)
 

@@ -4,8 +4,6 @@ a look while they are healthy. Then each is broken in turn, and has to be named 
 Arguments: the broker's binary, the directory with the jars, and the healthy seconds.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

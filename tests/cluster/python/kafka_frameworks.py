@@ -3,8 +3,6 @@
 Arguments: the scenario, one or two brokers, `--`, and the command `java` with its class path.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

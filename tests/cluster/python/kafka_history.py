@@ -5,8 +5,6 @@ The writer stops at a line on stdin, and leaves one transaction to its time limi
 stdout are for the checker in `kafka_transactions.rs`.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import sys

@@ -9,11 +9,10 @@ import urllib.error
 import urllib.request
 import uuid
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import pika
 
-T = TypeVar("T")
 # The broker under test, and a RabbitMQ beside it.
 TESTED, CONTROL = "127.0.0.1", "127.0.0.9"
 LIMIT_SECONDS = 120
@@ -34,7 +33,7 @@ def run_functions(*functions: Callable[[], None]) -> None:
     run({function.__name__: function for function in functions})
 
 
-def until(what: str, attempt: Callable[[], T | None], seconds: int = LIMIT_SECONDS) -> T:
+def until[T](what: str, attempt: Callable[[], T | None], seconds: int = LIMIT_SECONDS) -> T:
     """Repeats an attempt until its result is true."""
     end = time.monotonic() + seconds
     while not (result := attempt()):

@@ -1,7 +1,5 @@
 """Broker processes for tests, which can be killed and started again."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import random

@@ -1,7 +1,5 @@
 """A fake queue, for situations that are rare with a real broker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the client with a real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os
@@ -11,7 +9,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Coroutine
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -59,7 +57,7 @@ def test_a_message_comes_as_it_was_sent(broker: Broker) -> None:
 
 def test_a_message_can_say_more_than_its_payload(broker: Broker) -> None:
     async def story() -> None:
-        now = datetime.now(timezone.utc)
+        now = datetime.now(UTC)
         said: dict[str, Any] = {
             "type": "OrderPlaced",
             "app_id": "shop",

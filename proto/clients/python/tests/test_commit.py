@@ -1,7 +1,5 @@
 """What a commit reports and repeats after replies that were lost or refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,10 +1,8 @@
 """Tests relative delays, `cancel` and the last attempt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import grpc
@@ -19,9 +17,9 @@ QUEUE = "queue/billing"
 def test_a_delayed_message_waits_and_can_be_cancelled_until_it_is_delivered(broker: Broker) -> None:
     with sync.Client(broker.url) as client:
         late = client.publish(QUEUE, b"late", delay=timedelta(hours=1))
-        before = datetime.now(timezone.utc)
+        before = datetime.now(UTC)
         soon = client.publish(QUEUE, b"soon", delay=0.05)
-        after = datetime.now(timezone.utc)
+        after = datetime.now(UTC)
         [order] = client.consume(QUEUE, limit=1, wait=60)
         assert order.payload == b"soon"
         assert order.deliver_at is not None
@@ -55,7 +53,7 @@ def test_only_the_delivery_before_the_dead_letter_is_the_last_attempt(broker: Br
         ({"delay": timedelta.max}, "year 10000"),
         ({"delay": float("nan")}, "delay nan"),
         ({"delay": "5m"}, "a number of seconds"),
-        ({"delay": 0, "deliver_at": datetime.now(timezone.utc)}, "only one of them"),
+        ({"delay": 0, "deliver_at": datetime.now(UTC)}, "only one of them"),
     ],
 )
 def test_an_invalid_delay_is_refused(fields: Any, complaint: str) -> None:

@@ -1,7 +1,5 @@
 """Tests each way in which a handler can end. Only one that has run to its end is accepted."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

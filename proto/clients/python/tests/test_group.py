@@ -1,7 +1,5 @@
 """Tests readers in a group. The conformance suite has handovers and the faults of brokers."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

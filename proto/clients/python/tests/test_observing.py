@@ -1,7 +1,5 @@
 """Tests health and tracing with a real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

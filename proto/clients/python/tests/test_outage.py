@@ -1,7 +1,5 @@
 """Tests that calls and workers end, and what the program is told, when the broker is away."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket
@@ -33,7 +31,7 @@ def test_what_ends_after_its_client_is_no_error_in_another(broker: Broker) -> No
         channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}")
         while (state := channel.get_state(try_to_connect=True)) != connecting:
             await channel.wait_for_state_change(state)
-        with pytest.raises(asyncio.TimeoutError):
+        with pytest.raises(TimeoutError):
             await asyncio.wait_for(channel.wait_for_state_change(connecting), 0.05)
         return channel
 
@@ -49,7 +47,7 @@ def test_what_was_given_up_is_not_sent_later(broker: Broker) -> None:
     async def story() -> None:
         async with Client(broker.url) as client:
             broker.kill()
-            with pytest.raises(asyncio.TimeoutError):
+            with pytest.raises(TimeoutError):
                 await asyncio.wait_for(client.publish(QUEUE, "given up"), 0.2)
             broker.start()
             assert (await client.publish(QUEUE, "awaited")).offset == 0

@@ -1,9 +1,7 @@
 """Tests that need no broker."""
 
-from __future__ import annotations
-
 import concurrent.futures
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -59,7 +57,7 @@ def test_a_connection_that_fails_is_explained() -> None:
 
 
 def test_headers_keep_type_and_order() -> None:
-    now = datetime(2026, 1, 31, 9, 30, 0, 123456, tzinfo=timezone.utc)
+    now = datetime(2026, 1, 31, 9, 30, 0, 123456, tzinfo=UTC)
     headers: list[tuple[str, message.HeaderValue]] = [
         ("b", "text"),
         ("a", b"\xff"),

@@ -1,7 +1,5 @@
 """Tests publishing against a quota for the rate of messages."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

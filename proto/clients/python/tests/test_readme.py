@@ -1,7 +1,5 @@
 """Runs the examples of the README. Its first one, the worker, runs with the ten tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests requests and answers with a real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

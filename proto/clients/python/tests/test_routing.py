@@ -1,7 +1,5 @@
 """Tests how the client finds the leaders, with three brokers."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Tests which messages a worker takes, and which it leaves to others."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,7 +1,5 @@
 """Tests certificates with a real broker."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the client's token, and that a session goes on when it is renewed."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

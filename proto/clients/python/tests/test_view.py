@@ -1,7 +1,5 @@
 """Tests the client's view of its cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from millrace_client import _wire

@@ -1,7 +1,5 @@
 """Tests how workers end, with a fake queue."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Adds the namespace to short addresses: `queue/billing` becomes `queue/NAMESPACE/billing`."""
 
-from __future__ import annotations
-
 
 def complete(address: str, namespace: str, *, kinds: tuple[str, ...] = ("queue", "topic")) -> str:
     """Returns the complete address.

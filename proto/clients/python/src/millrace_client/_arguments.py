@@ -1,7 +1,5 @@
 """Checks arguments at the call, so that no mistake reaches the client's thread."""
 
-from __future__ import annotations
-
 import numbers
 from datetime import timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Waiting: between attempts, and for events up to a time limit."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 
@@ -29,10 +27,7 @@ class Backoff:
 
 
 async def wait_until(event: asyncio.Event, moment: float) -> None:
-    """Waits for an event. At the given time of the loop's clock, sets the event itself.
-
-    Not done with `asyncio.wait_for`, which sometimes swallows a cancellation.
-    """
+    """Waits for an event. At the given time of the loop's clock, sets the event itself."""
     timer = asyncio.get_running_loop().call_at(moment, event.set)
     try:
         await event.wait()

@@ -1,7 +1,5 @@
 """Removes a delayed message from its queue."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from . import _address, _arguments, _wire

@@ -1,22 +1,17 @@
 """Accepts deliveries, publishes messages and moves a group's cursors: all or nothing."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import secrets
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import Self, Unpack
 
 from . import _address, _wire, errors
 from ._core import Core
 from ._delivery import ACCEPT, Delivery
 from .errors import MillraceError
 from .message import Event, Fields, Payload, encode
-
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
 
 _BLOCKED = frozenset({"QUEUE_FULL", "PAUSED", "QUOTA_EXCEEDED", "DISK_FULL", "OVERLOADED"})
 

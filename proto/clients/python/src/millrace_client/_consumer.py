@@ -5,8 +5,6 @@ take from the buffer soon return to the queue. Settlements of one turn of the ev
 one frame.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

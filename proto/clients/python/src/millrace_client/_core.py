@@ -12,7 +12,7 @@ import inspect
 import os
 import threading
 from collections.abc import Callable, Coroutine, Generator
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from . import errors
 from ._backoff import Backoff
@@ -23,7 +23,6 @@ from .errors import MillraceError
 if TYPE_CHECKING:
     from ._tracing import Tracing
 
-T = TypeVar("T")
 
 _CLOSE_SECONDS = 2.0
 
@@ -77,7 +76,7 @@ class Core:
         """Whether the thread was never used in this process."""
         return self._loop is None or _used_by != os.getpid()
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
+    def submit[T](self, work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
         """Runs a coroutine on the client's thread."""
         try:
             return asyncio.run_coroutine_threadsafe(work, self.loop())
@@ -156,7 +155,7 @@ class Core:
             await self.routing.pause(route, pause)
 
 
-class Outcome(Generic[T]):
+class Outcome[T]:
     """The future result of a publish or settlement: await it, call `result()`, or ignore it."""
 
     __slots__ = ("_core", "_error", "_is_done", "_value", "_waiting")
@@ -213,7 +212,7 @@ class Outcome(Generic[T]):
             self._tell(future)
 
 
-class TracedOutcome(Outcome[T]):
+class TracedOutcome[T](Outcome[T]):
     """An outcome that ends a span before it tells its result."""
 
     __slots__ = ("_end_span",)

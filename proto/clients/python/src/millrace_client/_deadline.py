@@ -5,8 +5,6 @@ also carries its deadline in a header. Clocks may differ by any amount: a reques
 only compared with earlier ones of the same caller.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

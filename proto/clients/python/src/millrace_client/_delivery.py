@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Unpack
 
 from . import _arguments, _wire, errors
 from ._backoff import REFUSAL_PAUSE_SECONDS
@@ -15,8 +15,6 @@ from ._core import Outcome
 from .message import Content, Fields, Payload, encode
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._consumer import Session
 
 log = logging.getLogger("millrace_client")

@@ -3,8 +3,6 @@
 With too few, it waits for the broker after each message. With too many, other consumers stay idle.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 

@@ -1,7 +1,5 @@
 """The settings of a reader in a consumer group."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass
 from typing import Any, TypedDict

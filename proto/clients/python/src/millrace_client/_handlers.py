@@ -1,17 +1,12 @@
 """Calls the handlers of workers and groups. Only one that has run to its end succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import inspect
 from collections.abc import Callable
-from typing import TypeVar
 
 from . import _arguments
 from ._core import Outcome
-
-T = TypeVar("T")
 
 
 def check(handler: object) -> None:
@@ -30,7 +25,7 @@ def check_blocking(handler: object) -> None:
         raise _arguments.wrong("handler", handler, wanted)
 
 
-def call_blocking(handler: Callable[[T], object], argument: T) -> None:
+def call_blocking[T](handler: Callable[[T], object], argument: T) -> None:
     """Calls a handler, and waits for a future that it returns."""
     result = handler(argument)
     if isinstance(result, concurrent.futures.Future):
@@ -43,7 +38,7 @@ def call_blocking(handler: Callable[[T], object], argument: T) -> None:
     _refuse_generator(result)
 
 
-async def call(handler: Callable[[T], object], argument: T) -> None:
+async def call[T](handler: Callable[[T], object], argument: T) -> None:
     """Calls a handler, and awaits what it returns."""
     result = handler(argument)
     if isinstance(result, concurrent.futures.Future):

@@ -1,18 +1,23 @@
 """Converts the values of headers between Python and the protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 from . import _wire
 
-HeaderValue: TypeAlias = (
-    "str | bytes | int | float | bool | datetime | Sequence[HeaderValue]"
-    " | Mapping[str, HeaderValue] | None"
+type HeaderValue = (
+    str
+    | bytes
+    | int
+    | float
+    | bool
+    | datetime
+    | Sequence[HeaderValue]
+    | Mapping[str, HeaderValue]
+    | None
 )
-Headers: TypeAlias = Mapping[str, HeaderValue] | Iterable[tuple[str, HeaderValue]]
+type Headers = Mapping[str, HeaderValue] | Iterable[tuple[str, HeaderValue]]
 
 
 def write(headers: Any, values: Headers) -> None:

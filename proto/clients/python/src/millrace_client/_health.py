@@ -1,7 +1,5 @@
 """The state of a client, for readiness probes and metrics."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass

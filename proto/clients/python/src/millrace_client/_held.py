@@ -1,7 +1,5 @@
 """The partitions of a member of a group, with their messages. They outlive the streams."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Any

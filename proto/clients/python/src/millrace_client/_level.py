@@ -1,7 +1,5 @@
 """Checks that all brokers of the cluster support a field. Older ones ignore unknown fields."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tells the program when the client gains or loses its connection."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import inspect

@@ -1,19 +1,14 @@
 """Passes messages from the client's thread to the program's, which may block or await."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import math
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Mailbox(Generic[T]):
+class Mailbox[T]:
     """A buffer of messages. When it is nearly empty, it calls `wants_more`, on any thread."""
 
     def __init__(

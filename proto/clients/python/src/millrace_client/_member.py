@@ -4,8 +4,6 @@ A message is committed only after its handler has succeeded, and a partition is 
 no handler of it runs. Handlers run elsewhere, so the member answers pings while they block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

@@ -1,7 +1,5 @@
 """The forward proxy that `MILLRACE_PROXY` names, unless `MILLRACE_IGNORE_PROXY` is set."""
 
-from __future__ import annotations
-
 import os
 import re
 

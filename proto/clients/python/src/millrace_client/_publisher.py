@@ -1,7 +1,5 @@
 """Publishes over one stream at a time. Repeats unanswered batches with the same numbers."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib

@@ -1,12 +1,10 @@
 """Reads a topic. After a lost connection, each partition continues at its last offset."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from datetime import datetime
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from . import _wire, errors
 from ._backoff import Backoff
@@ -18,7 +16,7 @@ from .message import Event
 
 log = logging.getLogger("millrace_client")
 
-Position: TypeAlias = Literal["earliest", "latest"] | int | datetime
+type Position = Literal["earliest", "latest"] | int | datetime
 """Where reading starts: at an end of the topic, at an offset, or at a time of storage."""
 
 AHEAD_MESSAGES = 1_024

@@ -1,7 +1,5 @@
 """Keeps the refused messages of a publisher for its next flush."""
 
-from __future__ import annotations
-
 from . import _wire
 from .errors import MillraceError, PublishError, Refused
 from .message import Content

@@ -1,7 +1,5 @@
 """Requests and their answers. All requests of a client share one address for answers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 import uuid
@@ -81,7 +79,7 @@ class Requests:
         """Publishes a request, and returns its answer."""
         try:
             return await asyncio.wait_for(self._ask(publisher, message), timeout)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             if not message.reply_to and self._error is not None:
                 raise self._error from None
             text = f"no answer came within {timeout:g} s"
@@ -264,7 +262,7 @@ async def reply(
         if result.HasField("refused"):
             raise errors.from_wire(result.refused)
         outcome.decide(True)
-    except asyncio.TimeoutError:
+    except TimeoutError:
         if seconds < _REPLY_SECONDS:
             outcome.decide(False)
             return

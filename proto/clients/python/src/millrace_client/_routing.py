@@ -5,8 +5,6 @@ configured server, which forwards the call. Streams follow their leader, and are
 their token ends. Everything runs on the client's thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

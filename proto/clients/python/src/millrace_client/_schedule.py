@@ -3,8 +3,6 @@
 The workers of both clients share it: one runs its jobs in tasks, the other in threads.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Connections to servers, and calls over them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time
@@ -171,7 +169,7 @@ class Stream:
         """Returns the first reply. Fails if the server does not open the stream in time."""
         try:
             return await asyncio.wait_for(self._read(), _OPEN_SECONDS)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             self.cancel()
             text = f"the server did not open the stream within {_OPEN_SECONDS:.0f} s"
             raise MillraceError(errors.UNREACHABLE, text) from None

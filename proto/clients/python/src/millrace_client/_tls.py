@@ -1,15 +1,12 @@
 """The certificates of a client. Files are read again, because they are renewed while it runs."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path
-from typing import TypeAlias
 
 import grpc
 
-File: TypeAlias = str | os.PathLike[str]
+type File = str | os.PathLike[str]
 
 _KEPT_SECONDS = 1.0
 """Time for which the files are not read again."""

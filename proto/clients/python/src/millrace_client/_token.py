@@ -1,7 +1,5 @@
 """The token that proves who the client is. Kubernetes replaces its file before the token ends."""
 
-from __future__ import annotations
-
 import base64
 import json
 import math
@@ -99,5 +97,5 @@ def _end(token: str) -> float | None:
         claims = token.split(".")[1]
         padded = claims + "=" * (-len(claims) % 4)
         return float(json.loads(base64.urlsafe_b64decode(padded))["exp"])
-    except (IndexError, KeyError, TypeError, ValueError):
+    except IndexError, KeyError, TypeError, ValueError:
         return None

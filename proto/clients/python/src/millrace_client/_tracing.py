@@ -1,7 +1,5 @@
 """Spans of OpenTelemetry. This module is imported only for a client that has a tracer."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The client's view of its cluster: nodes, leaders, and the shards of queues and topics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 _SHARDS_REMEMBERED_MAX = 10_000

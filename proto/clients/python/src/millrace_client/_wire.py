@@ -4,10 +4,8 @@ Generated code would only work with some versions of protobuf, and its module `m
 conflict with another package. Classes from a separate descriptor pool avoid both problems.
 """
 
-from __future__ import annotations
-
 import importlib.resources
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -96,12 +94,12 @@ def set_seconds(duration: Any, value: float) -> None:
 
 def time(timestamp: Any) -> datetime:
     """Converts a timestamp of the protocol to UTC."""
-    moment = datetime.fromtimestamp(timestamp.seconds, tz=timezone.utc)
+    moment = datetime.fromtimestamp(timestamp.seconds, tz=UTC)
     return moment.replace(microsecond=timestamp.nanos // 1000)
 
 
 def set_time(timestamp: Any, value: datetime) -> None:
     """Sets a timestamp of the protocol. A time without a time zone is local time."""
-    value = value.astimezone(timezone.utc)
+    value = value.astimezone(UTC)
     timestamp.seconds = int(value.replace(microsecond=0).timestamp())
     timestamp.nanos = value.microsecond * 1000

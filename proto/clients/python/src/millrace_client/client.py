@@ -1,14 +1,12 @@
 """The client for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
 import signal
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal, Unpack
 
 from . import _arguments, _handlers
 from . import message as _message
@@ -24,10 +22,6 @@ from ._schedule import Job, Plan, Schedule
 from ._shared import Base
 from .message import Answer, Event, Fields, Payload, Receipt
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-T = TypeVar("T")
 Handler = Callable[[Delivery], Awaitable[object] | object]
 
 _LAST_SECONDS = 1.0
@@ -127,7 +121,7 @@ class Client(Base):
             while limit is None or count < limit:
                 try:
                     delivery = await asyncio.wait_for(_take(session.mailbox), wait)
-                except asyncio.TimeoutError:
+                except TimeoutError:
                     return
                 count += 1
                 yield delivery
@@ -248,7 +242,7 @@ class Client(Base):
         async def handle(event: Event, done: Done) -> None:
             try:
                 await _handlers.call(handler, event)
-            except (KeyboardInterrupt, GeneratorExit):
+            except KeyboardInterrupt, GeneratorExit:
                 raise
             except BaseException as error:
                 done(error)
@@ -360,7 +354,7 @@ class _Worker:
         try:
             with job.span():
                 await self._handle(job)
-        except (KeyboardInterrupt, GeneratorExit):
+        except KeyboardInterrupt, GeneratorExit:
             raise
         except asyncio.CancelledError as ending:
             # A program that ends cancels all its tasks. The worker learns that within one turn.
@@ -412,7 +406,7 @@ class _Worker:
         await asyncio.wrap_future(closing)
 
 
-async def _take(mailbox: Mailbox[T]) -> T:
+async def _take[T](mailbox: Mailbox[T]) -> T:
     while True:
         taken = mailbox.take()
         if not isinstance(taken, concurrent.futures.Future):

@@ -1,7 +1,5 @@
 """Errors of the broker and the client, and exceptions for handlers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Literal
 

@@ -1,19 +1,16 @@
 """Messages, and the answers to publishes."""
 
-from __future__ import annotations
-
+from annotationlib import Format, get_annotations
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal, TypedDict, Unpack
 
 from . import _arguments, _headers, _wire
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-HeaderValue: TypeAlias = _headers.HeaderValue
-Headers: TypeAlias = _headers.Headers
-Payload: TypeAlias = bytes | bytearray | memoryview | str
+HeaderValue = _headers.HeaderValue
+Headers = _headers.Headers
+# No `type` statement, which `isinstance` would refuse.
+Payload = bytes | bytearray | memoryview | str
 
 _TEXT_KEY_BYTES_MAX = 256
 """Maximum length of a key in the text field of the protocol."""
@@ -137,7 +134,7 @@ def encode(payload: Payload | None, **fields: Unpack[Fields]) -> Any:
         except (TypeError, AttributeError) as error:
             if name in ("headers", "ttl", "delay") and isinstance(error, TypeError):
                 raise
-            wanted = Fields.__annotations__[name].__forward_arg__
+            wanted = get_annotations(Fields, format=Format.STRING)[name]
             raise _arguments.wrong(name, value, wanted) from error
     return message
 
@@ -164,7 +161,7 @@ def _due_time(delay: object) -> datetime:
     if seconds < 0:
         raise ValueError(f"delay {delay}: at least 0")
     try:
-        return datetime.now(timezone.utc) + timedelta(seconds=seconds)
+        return datetime.now(UTC) + timedelta(seconds=seconds)
     except OverflowError:
         raise ValueError(f"delay {delay}: must end before the year 10000") from None
 

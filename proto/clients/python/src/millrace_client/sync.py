@@ -1,7 +1,5 @@
 """The client for programs without asyncio. Its calls block."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import contextvars
@@ -10,7 +8,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal, Unpack
 
 from . import _arguments, _handlers
 from . import message as _message
@@ -26,10 +24,6 @@ from ._schedule import Job, Plan, Schedule
 from ._shared import Base
 from .message import Answer, Event, Fields, Payload, Receipt
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-T = TypeVar("T")
 Handler = Callable[[Delivery], object]
 
 _FIRST = concurrent.futures.FIRST_COMPLETED
@@ -323,7 +317,7 @@ class _Worker:
             _give_up(thread)
 
 
-def _result(call: concurrent.futures.Future[T]) -> T:
+def _result[T](call: concurrent.futures.Future[T]) -> T:
     """Waits for a call, and gives it up if the wait is interrupted."""
     thread = threading.current_thread()
     _calls[thread] = call
@@ -340,7 +334,7 @@ def _give_up(handler: threading.Thread) -> None:
         call.cancel()
 
 
-def _take(mailbox: Mailbox[T], wait: float | None) -> T | None:
+def _take[T](mailbox: Mailbox[T], wait: float | None) -> T | None:
     end = None if wait is None else time.monotonic() + wait
     while True:
         taken = mailbox.take()
@@ -348,7 +342,7 @@ def _take(mailbox: Mailbox[T], wait: float | None) -> T | None:
             return taken
         try:
             taken.result(None if end is None else max(end - time.monotonic(), 0.0))
-        except concurrent.futures.TimeoutError:
+        except TimeoutError:
             if taken.cancel():
                 return None
         except BaseException:
