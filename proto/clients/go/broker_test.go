@@ -91,7 +91,7 @@ func (broker *broker) kill() {
 // port with the same number.
 func reserveAddress(test *testing.T) string {
 	test.Helper()
-	for attempt := 0; attempt < 1000; attempt++ {
+	for range 1000 {
 		address := fmt.Sprintf("127.0.0.1:%d", 10000+rand.Intn(20000))
 		reservation, err := net.ListenPacket("udp", address)
 		if err != nil {

@@ -34,8 +34,7 @@ func (client *Client) CancelOffset(ctx context.Context, queue string, offset uin
 	var undecided *Error
 	request, response := &pb.CancelRequest{Address: address, Offsets: []uint64{offset}}, &pb.CancelResponse{}
 	err = client.callObserved(ctx, client.given, "Queues/Cancel", request, response, func(err error) {
-		var failure *Error
-		if errors.As(err, &failure) && failure.Applied != NotApplied {
+		if failure, ok := errors.AsType[*Error](err); ok && failure.Applied != NotApplied {
 			undecided = failure
 		}
 	})

@@ -136,7 +136,7 @@ func Dial(server string, options ...Option) (*Client, error) {
 	client.routing = routing{client: client, isDirect: true, streams: map[*streamTarget]struct{}{}}
 	client.ctx, client.cancel = context.WithCancel(context.Background())
 	server = fallback(server, fallback(os.Getenv("MILLRACE_SERVER"), "http://127.0.0.1:7070"))
-	for _, one := range strings.Split(server, ",") {
+	for one := range strings.SplitSeq(server, ",") {
 		one = strings.TrimSpace(one)
 		parsed, err := url.Parse(one)
 		if err != nil || parsed.Hostname() == "" || parsed.Scheme != "http" && parsed.Scheme != "https" {
@@ -167,11 +167,9 @@ func (client *Client) Close() error {
 	defer cancel()
 	var waiting sync.WaitGroup
 	for session := range sessions {
-		waiting.Add(1)
-		go func() {
-			defer waiting.Done()
+		waiting.Go(func() {
 			session.close(ctx)
-		}()
+		})
 	}
 	var failed error
 	for _, publisher := range publishers {

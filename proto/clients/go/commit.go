@@ -172,8 +172,8 @@ func (commit *Commit) explain(err error) *Error {
 
 // mayCommitLater reports whether the cause is the state of a target or a broker, and not the content of the commit.
 func mayCommitLater(err error) bool {
-	var refusal *Error
-	if !errors.As(err, &refusal) {
+	refusal, ok := errors.AsType[*Error](err)
+	if !ok {
 		return false
 	}
 	switch refusal.Reason {

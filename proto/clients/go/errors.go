@@ -91,8 +91,8 @@ func isUnavailable(reason string) bool {
 
 // isTransient reports whether the cause is likely to end by itself, so that the client retries the call.
 func isTransient(err error) bool {
-	var refusal *Error
-	if !errors.As(err, &refusal) {
+	refusal, ok := errors.AsType[*Error](err)
+	if !ok {
 		return false
 	}
 	switch refusal.Reason {
@@ -106,21 +106,20 @@ func isTransient(err error) bool {
 
 // isUnimplemented reports whether the server is too old to support the call.
 func isUnimplemented(err error) bool {
-	var refusal *Error
-	return errors.As(err, &refusal) && refusal.Reason == codes.Unimplemented.String()
+	refusal, ok := errors.AsType[*Error](err)
+	return ok && refusal.Reason == codes.Unimplemented.String()
 }
 
 func retryAfter(err error) time.Duration {
-	var refusal *Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*Error](err); ok {
 		return refusal.RetryAfter
 	}
 	return 0
 }
 
 func withApplied(err error, applied Applied) error {
-	var refusal *Error
-	if !errors.As(err, &refusal) {
+	refusal, ok := errors.AsType[*Error](err)
+	if !ok {
 		return err
 	}
 	changed := *refusal

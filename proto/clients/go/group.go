@@ -75,8 +75,8 @@ func (client *Client) ReadGroup(
 	ctx context.Context, address, group string, handler GroupHandler, options ...GroupOption,
 ) error {
 	chosen := groupOptions{
-		workOptions: workOptions{concurrency: 1, grace: 25 * time.Second},
-		from:        Earliest(), attemptsMax: 10, session: 30 * time.Second, readAhead: readAheadMessages,
+		concurrency: 1, grace: 25 * time.Second,
+		from: Earliest(), attemptsMax: 10, session: 30 * time.Second, readAhead: readAheadMessages,
 	}
 	for _, option := range options {
 		option.applyTo(&chosen)

@@ -210,9 +210,9 @@ func (member *member) link(ctx context.Context) error {
 
 // isWorthAnotherStream reports whether a member goes on after an error. One that was removed joins again.
 func isWorthAnotherStream(err error) bool {
-	var refusal *Error
+	refusal, ok := errors.AsType[*Error](err)
 	return isTransient(err) ||
-		errors.As(err, &refusal) && (isUnavailable(refusal.Reason) || refusal.Reason == "REVISION_CONFLICT")
+		ok && (isUnavailable(refusal.Reason) || refusal.Reason == "REVISION_CONFLICT")
 }
 
 // attempt uses one stream until it ends. It returns nil if the member has left.

@@ -474,8 +474,8 @@ func (publisher *Publisher) streamEnded(err error) {
 		return
 	}
 	// A server that ends a stream without an error, or with NotApplied, has not stored the unanswered batches.
-	var refusal *Error
-	isKnown := errors.As(err, &refusal) && refusal.Applied == NotApplied
+	refusal, ok := errors.AsType[*Error](err)
+	isKnown := ok && refusal.Applied == NotApplied
 	for _, batch := range sent {
 		batch.attempted = batch.attempted || !isKnown
 	}

@@ -372,6 +372,6 @@ func (delivery *Delivery) Reply(ctx context.Context, answer Message) error {
 }
 
 func hasReason(err error, reason string) bool {
-	var refusal *Error
-	return errors.As(err, &refusal) && refusal.Reason == reason
+	refusal, ok := errors.AsType[*Error](err)
+	return ok && refusal.Reason == reason
 }

@@ -19,8 +19,7 @@ func convert(ctx context.Context, request *millrace.Delivery) error {
 }
 
 func reasonOf(err error) string {
-	var refusal *millrace.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*millrace.Error](err); ok {
 		return refusal.Reason
 	}
 	return fmt.Sprint(err)
@@ -30,18 +29,14 @@ func TestEachRequestGetsItsOwnAnswer(test *testing.T) {
 	ctx, client, _ := connect(test)
 	working, stop := context.WithCancel(ctx)
 	var tasks sync.WaitGroup
-	tasks.Add(1)
-	go func() {
-		defer tasks.Done()
+	tasks.Go(func() {
 		if err := client.Work(working, "queue/billing", convert, millrace.Concurrency(10)); err != nil {
 			test.Error(err)
 		}
-	}()
+	})
 	var requests sync.WaitGroup
 	for number := range 50 {
-		requests.Add(1)
-		go func() {
-			defer requests.Done()
+		requests.Go(func() {
 			question := millrace.Message{Payload: []byte(fmt.Sprint(number))}
 			answer, err := client.Request(ctx, "queue/billing", question)
 			if err != nil {
@@ -49,7 +44,7 @@ func TestEachRequestGetsItsOwnAnswer(test *testing.T) {
 			} else if string(answer.Payload) != fmt.Sprintf("%d 1.08", number) || answer.Type != "Rate" {
 				test.Errorf("%d: %+v", number, answer)
 			}
-		}()
+		})
 	}
 	requests.Wait()
 	stop()

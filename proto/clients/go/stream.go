@@ -112,9 +112,7 @@ func (stream *stream[R]) cancelIfSilent(ctx context.Context, cancel func()) {
 // listen passes replies to `heard` until the call ends. Then it sends the error to `ended`, or nil if the
 // server ended the call without one, and signals `changed`.
 func (stream *stream[R]) listen(heard func(*R) error, changed signal) {
-	stream.listener.Add(1)
-	go func() {
-		defer stream.listener.Done()
+	stream.listener.Go(func() {
 		defer changed.set()
 		defer stream.opened.Stop()
 		for {
@@ -138,7 +136,7 @@ func (stream *stream[R]) listen(heard func(*R) error, changed signal) {
 				return
 			}
 		}
-	}()
+	})
 }
 
 // close ends the call and waits for the listener, so that its last replies cannot count for the next stream.

@@ -102,13 +102,11 @@ func main() {
 	for ctx.Err() == nil {
 		select {
 		case next := <-lines:
-			tasks.Add(1)
-			go func() {
-				defer tasks.Done()
+			tasks.Go(func() {
 				if err := driver.run(ctx, next); err != nil && ctx.Err() == nil {
 					say(event{"event": "failed", "address": next.Address, "reason": err.Error()})
 				}
-			}()
+			})
 		case <-ctx.Done():
 		}
 	}
@@ -130,11 +128,9 @@ func (driver *driver) run(ctx context.Context, next command) error {
 		}
 		var calls sync.WaitGroup
 		for _, number := range next.Numbers {
-			calls.Add(1)
-			go func() {
-				defer calls.Done()
+			calls.Go(func() {
 				one(publishing, next.Address, number, next.Bytes)
-			}()
+			})
 		}
 		calls.Wait()
 		return nil
@@ -279,8 +275,7 @@ func (driver *driver) request(ctx context.Context, address string, number uint64
 
 func refuse(number uint64, err error) {
 	refused := event{"event": "refused", "number": number, "reason": err.Error(), "applied": "unknown"}
-	var refusal *millrace.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*millrace.Error](err); ok {
 		applied := map[millrace.Applied]string{millrace.NotApplied: "no", millrace.WasApplied: "yes"}
 		refused["reason"] = refusal.Reason
 		if told := applied[refusal.Applied]; told != "" {

@@ -47,7 +47,7 @@ func run() error {
 			parameters = append(parameters, fmt.Sprintf("M%s=millrace.dev/client/internal/pb;pb", file.GetName()))
 		}
 	}
-	request.Parameter = proto.String(strings.Join(parameters, ","))
+	request.Parameter = new(strings.Join(parameters, ","))
 	input, err := proto.Marshal(request)
 	if err != nil {
 		return err
