@@ -256,10 +256,7 @@ export class Member {
     const turn: Turn = { open: this.#settings.open, epoch: partition.epoch, isCommitted: false };
     let failure: { error: unknown } | undefined;
     try {
-      // A handler that throws at once rejects this promise, too.
-      const result = await new Promise((resolve) => {
-        resolve(this.#handler(new Event(stored, turn), { signal }));
-      });
+      const result = await Promise.try(() => this.#handler(new Event(stored, turn), { signal }));
       checkResult(result);
       if (turn.isInCommit === true && !turn.isCommitted) {
         throw uncommitted();

@@ -128,18 +128,15 @@ export class Requester {
     { timeout, signal }: { timeout: number; signal: AbortSignal | undefined },
   ): Promise<Message> {
     signal?.throwIfAborted();
-    let giveUp: (() => void) | undefined;
-    let timer: NodeJS.Timeout | undefined;
-    const over = new Promise<never>((_, reject) => {
-      giveUp = (): void => {
-        reject(signal?.reason as Error);
-      };
-      signal?.addEventListener("abort", giveUp);
-      timer = setTimeout(() => {
-        const text = `no answer came within ${timeout} ms`;
-        reject(new MillraceError(NO_ANSWER, text, { applied: "unknown" }));
-      }, timeout);
-    });
+    const { promise: over, reject } = Promise.withResolvers<never>();
+    const giveUp = (): void => {
+      reject(signal?.reason);
+    };
+    signal?.addEventListener("abort", giveUp);
+    const timer = setTimeout(() => {
+      const text = `no answer came within ${timeout} ms`;
+      reject(new MillraceError(NO_ANSWER, text, { applied: "unknown" }));
+    }, timeout);
     const [id, deadline] = [randomUUID(), performance.now() + timeout];
     let address: Address | undefined;
     try {
@@ -157,7 +154,7 @@ export class Requester {
       return await Promise.race([answer, over]);
     } finally {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", giveUp as () => void);
+      signal?.removeEventListener("abort", giveUp);
       address?.forget(id);
     }
   }

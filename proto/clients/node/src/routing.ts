@@ -136,7 +136,7 @@ export class Routing {
       client.getChannel().getConnectivityState(tryToConnect) === grpc.connectivityState.READY;
     return (
       !this.#isClosed &&
-      ([...this.#clients.values()].some((client) => isReady(client, false)) ||
+      (this.#clients.values().some((client) => isReady(client, false)) ||
         isReady(this.#client(this.#host(this.#server)), true))
     );
   }
@@ -512,7 +512,7 @@ export class Routing {
     if (!node.isReady && performance.now() >= node.avoidedUntil) {
       const greeting = this.#greet(name, node);
       // If the addresses of the nodes are not for this network, no call waits for them.
-      if (![...this.#view.nodes.values()].some(({ isForeign }) => isForeign)) {
+      if (!this.#view.nodes.values().some(({ isForeign }) => isForeign)) {
         await Promise.race([greeting, sleep(CONNECT_MS)]);
       }
     }

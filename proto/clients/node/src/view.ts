@@ -89,7 +89,7 @@ export class View {
 
   /** Whether the cluster has other nodes than that of the configured server. */
   get hasSeveralNodes(): boolean {
-    return [...this.nodes.keys()].some((name) => name !== this.configured.node);
+    return this.nodes.keys().some((name) => name !== this.configured.node);
   }
 
   /** Returns the shard of a queue, or of a partition of a topic, if it is remembered. */

@@ -202,7 +202,7 @@ export class Worker {
   /** Runs a job, and then those with the same key that have arrived meanwhile. */
   async #work(first: Job, key: string | undefined): Promise<void> {
     for (let next: Job | undefined = first; next !== undefined;) {
-      const job: Job = next;
+      const job = next;
       this.#working.add(job);
       try {
         checkResult(await this.#call(job));
@@ -267,15 +267,13 @@ export class Worker {
     if (timeout === undefined) {
       return work;
     }
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise((_, reject) => {
-      timer = setTimeout(() => {
-        const error = new Error(`the handler took longer than ${timeout} ms`);
-        this.#failed(job.deliveries, error);
-        job.stop(error);
-        reject(error);
-      }, timeout);
-    });
+    const { promise: late, reject } = Promise.withResolvers<never>();
+    const timer = setTimeout(() => {
+      const error = new Error(`the handler took longer than ${timeout} ms`);
+      this.#failed(job.deliveries, error);
+      job.stop(error);
+      reject(error);
+    }, timeout);
     return Promise.race([work, late]).finally(() => {
       clearTimeout(timer);
     });
