@@ -1,3 +1,3 @@
 module millrace.dev/bench/mqtt
 
-go 1.24
+go 1.27

@@ -75,13 +75,11 @@ func inParallel(count, goroutines int, work func(number int)) {
 	var next atomic.Int64
 	var group sync.WaitGroup
 	for range min(count, goroutines) {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			for number := int(next.Add(1)) - 1; number < count; number = int(next.Add(1)) - 1 {
 				work(number)
 			}
-		}()
+		})
 	}
 	group.Wait()
 }

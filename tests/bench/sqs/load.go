@@ -118,13 +118,11 @@ func main() {
 	var cycles atomic.Int64
 	var running sync.WaitGroup
 	for _, c := range connections {
-		running.Add(1)
-		go func() {
-			defer running.Done()
+		running.Go(func() {
 			for time.Now().Before(until) {
 				c.cycle(queues[int(cycles.Add(1))%len(queues)], batch)
 			}
-		}()
+		})
 	}
 	running.Wait()
 	rate := float64(cycles.Load()) * float64(batch) / time.Since(start).Seconds()

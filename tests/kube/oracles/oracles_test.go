@@ -30,7 +30,7 @@ func read(t *testing.T, path string) string {
 }
 
 func TestSchedulesAreThoseOfACronJob(t *testing.T) {
-	for _, line := range strings.Split(read(t, "operator/tests/golden/schedules.txt"), "\n") {
+	for line := range strings.SplitSeq(read(t, "operator/tests/golden/schedules.txt"), "\n") {
 		text, expected, _ := strings.Cut(line, " => ")
 		times := []string{"invalid"}
 		if schedule, err := cron.ParseStandard(text); err == nil {
@@ -54,7 +54,7 @@ func TestFluxAndArgoAgreeOnEveryReason(t *testing.T) {
 		status.InProgressStatus: "Progressing",
 		status.FailedStatus:     "Degraded",
 	}
-	for _, line := range strings.Split(read(t, "operator/tests/golden/health.txt"), "\n") {
+	for line := range strings.SplitSeq(read(t, "operator/tests/golden/health.txt"), "\n") {
 		fields := strings.Fields(line)
 		for _, kind := range []string{"BrokerCluster", "BrokerBackup", "ClusterLink", "Queue", "QueuePolicy", "Topic"} {
 			script := patch.Data["resource.customizations.health.millrace.dev_"+kind]

@@ -83,15 +83,13 @@ func (d *driver) connect() int {
 			}
 			return connect, nil
 		},
-		ClientConfig: paho.ClientConfig{
-			ClientID:                   os.Args[2],
-			EnableManualAcknowledgment: !d.lasts,
-			OnClientError:              func(err error) { log.Print(os.Args[2], ": ", err) },
-			OnPublishReceived: []func(paho.PublishReceived) (bool, error){
-				func(received paho.PublishReceived) (bool, error) {
-					d.inbox <- received
-					return true, nil
-				},
+		ClientID:                   os.Args[2],
+		EnableManualAcknowledgment: !d.lasts,
+		OnClientError:              func(err error) { log.Print(os.Args[2], ": ", err) },
+		OnPublishReceived: []func(paho.PublishReceived) (bool, error){
+			func(received paho.PublishReceived) (bool, error) {
+				d.inbox <- received
+				return true, nil
 			},
 		},
 	}

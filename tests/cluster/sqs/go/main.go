@@ -43,14 +43,12 @@ func run(ctx context.Context, endpoint string) error {
 	}
 
 	_, err = client.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: aws.String("none")})
-	var missing *types.QueueDoesNotExist
-	if !errors.As(err, &missing) {
+	if _, ok := errors.AsType[*types.QueueDoesNotExist](err); !ok {
 		return fmt.Errorf("want QueueDoesNotExist, not %w", err)
 	}
 	invented := &sqs.DeleteMessageInput{QueueUrl: url, ReceiptHandle: aws.String("invented")}
 	_, err = client.DeleteMessage(ctx, invented)
-	var invalid *types.ReceiptHandleIsInvalid
-	if !errors.As(err, &invalid) {
+	if _, ok := errors.AsType[*types.ReceiptHandleIsInvalid](err); !ok {
 		return fmt.Errorf("want ReceiptHandleIsInvalid, not %w", err)
 	}
 	return fanOut(ctx, client, url)
