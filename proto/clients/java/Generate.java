@@ -345,7 +345,7 @@ public final class Generate {
 
     String text(int field) {
       List<byte[]> found = blobs(field);
-      return found.isEmpty() ? "" : new String(found.get(0), StandardCharsets.UTF_8);
+      return found.isEmpty() ? "" : new String(found.getFirst(), StandardCharsets.UTF_8);
     }
 
     int number(int field) {

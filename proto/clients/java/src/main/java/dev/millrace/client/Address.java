@@ -15,10 +15,9 @@ final class Address {
   static String complete(String address, String namespace, String... kinds) {
     List<String> names = new ArrayList<>(List.of(address.split("/", -1)));
     String kind = names.remove(0);
-    boolean isDead =
-        kind.equals("queue") && names.size() > 1 && names.get(names.size() - 1).equals("dead");
+    boolean isDead = kind.equals("queue") && names.size() > 1 && names.getLast().equals("dead");
     if (isDead) {
-      names.remove(names.size() - 1);
+      names.removeLast();
     }
     if (names.size() == 1) {
       names.add(0, namespace);

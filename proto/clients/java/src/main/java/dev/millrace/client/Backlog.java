@@ -148,7 +148,7 @@ final class Backlog {
   void putBack(Collection<Batch> batches) {
     List<Batch> all = new ArrayList<>(again);
     all.addAll(batches);
-    all.sort(Comparator.comparing(batch -> batch.number));
+    all.sort(Comparator.comparingLong(batch -> batch.number));
     again.clear();
     again.addAll(all);
   }
@@ -226,7 +226,7 @@ final class Backlog {
     CRC32C checksum = new CRC32C();
     checksum.update(wire.records);
     wire.crc32c = (int) checksum.getValue();
-    if (!batch.items.get(0).isNamed) {
+    if (!batch.items.getFirst().isNamed) {
       wire.producer = new Protocol.Producer();
       wire.producer.id = producer;
       wire.producer.sequence = batch.number;
@@ -240,7 +240,7 @@ final class Backlog {
 
   private static byte[] records(Batch batch) {
     if (batch.items.size() == 1) {
-      return batch.items.get(0).record;
+      return batch.items.getFirst().record;
     }
     ByteArrayOutputStream records = new ByteArrayOutputStream(batch.bytes);
     batch.items.forEach(item -> records.writeBytes(item.record));

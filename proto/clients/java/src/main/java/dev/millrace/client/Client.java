@@ -201,7 +201,7 @@ public final class Client implements AutoCloseable {
    * closed. {@link Handler#handle} describes how messages are settled.
    */
   public Worker work(String address, Handler handler, Work how) {
-    return start(address, batch -> handler.handle(batch.get(0)), how, null);
+    return start(address, batch -> handler.handle(batch.getFirst()), how, null);
   }
 
   /** Calls a handler with up to 100 messages at a time. The first waits up to 50 ms for more. */
@@ -235,7 +235,7 @@ public final class Client implements AutoCloseable {
             new Consuming(Consuming.NO_LIMIT, how.concurrency, how.prefetch, how.selector));
     Tracing tracing = options.tracing;
     BatchHandler traced =
-        batch -> tracing.process(session.address, batch.get(0), first -> handler.handle(batch));
+        batch -> tracing.process(session.address, batch.getFirst(), first -> handler.handle(batch));
     return new Worker(session, tracing == null ? handler : traced, how, batches);
   }
 

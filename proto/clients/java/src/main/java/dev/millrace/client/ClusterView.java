@@ -64,7 +64,7 @@ final class ClusterView {
     void failed(boolean isUnreachable, long now) {
       refusals++;
       if (isUnreachable || refusals >= REFUSALS_MAX) {
-        avoidNanos = Math.min(Math.max(avoidNanos * 2, AVOID_NANOS), AVOID_NANOS_MAX);
+        avoidNanos = Math.clamp(avoidNanos * 2, AVOID_NANOS, AVOID_NANOS_MAX);
         avoidedUntil = now + avoidNanos;
         refusals = 0;
         isReached = false;
@@ -148,23 +148,21 @@ final class ClusterView {
     Source rest = source == Source.GIVEN ? Source.OTHER : Source.GIVEN;
     Map<Integer, String> other = reported.getOrDefault(rest, Map.of());
     reported.put(source, told);
-    before.forEach(
-        (shard, leader) -> {
-          if (!told.containsKey(shard) && leader.equals(leaders.get(shard))) {
-            // The shard has lost its leader. The other node may already know the next one.
-            leaders.remove(shard);
-            String next = other.get(shard);
-            if (next != null && !next.equals(leader)) {
-              leaders.put(shard, next);
-            }
-          }
-        });
-    told.forEach(
-        (shard, leader) -> {
-          if (!leaders.containsKey(shard) || !leader.equals(before.get(shard))) {
-            leaders.put(shard, leader);
-          }
-        });
+    before.forEach((shard, leader) -> {
+      if (!told.containsKey(shard) && leader.equals(leaders.get(shard))) {
+        // The shard has lost its leader. The other node may already know the next one.
+        leaders.remove(shard);
+        String next = other.get(shard);
+        if (next != null && !next.equals(leader)) {
+          leaders.put(shard, next);
+        }
+      }
+    });
+    told.forEach((shard, leader) -> {
+      if (!leaders.containsKey(shard) || !leader.equals(before.get(shard))) {
+        leaders.put(shard, leader);
+      }
+    });
   }
 
   /** Whether the cluster has more nodes than the one behind the given server. */

@@ -62,7 +62,7 @@ public final class Commit {
       accepted.outcome = Verdict.ACCEPT.outcome();
       request.settlements.add(accepted);
     }
-    request.settlements.get(0).tags.add(delivery.lease.tag);
+    request.settlements.getFirst().tags.add(delivery.lease.tag);
     leases.add(delivery.lease);
     return this;
   }
@@ -84,7 +84,7 @@ public final class Commit {
   public Commit advance(Event event) {
     event.isInCommit = true;
     checkUnsent();
-    if (event.member == null || (!events.isEmpty() && events.get(0).member != event.member)) {
+    if (event.member == null || (!events.isEmpty() && events.getFirst().member != event.member)) {
       throw new IllegalArgumentException("a commit takes the messages of one GroupReader");
     }
     if (events.isEmpty()) {
@@ -134,7 +134,7 @@ public final class Commit {
       boolean isStale = failure.reason().equals(MillraceException.STALE_DELIVERY);
       if (isStale && "cursors".equals(failure.metadata().get("part")) && events.size() == 1) {
         // An earlier commit has moved the cursor past the message.
-        events.get(0).isCommitted = true;
+        events.getFirst().isCommitted = true;
       }
       spans.forEach(span -> span.end(failure));
       throw failure.with(doubtSince == null ? Applied.NO : Applied.UNKNOWN);
@@ -149,8 +149,8 @@ public final class Commit {
       return Route.GIVEN;
     }
     boolean isTopic = leases.isEmpty();
-    String address = isTopic ? events.get(0).member.address : leases.get(0).session.address;
-    int partition = isTopic ? events.get(0).partition() : 0;
+    String address = isTopic ? events.getFirst().member.address : leases.getFirst().session.address;
+    int partition = isTopic ? events.getFirst().partition() : 0;
     CompletableFuture<Route> found = new CompletableFuture<>();
     Routing routing = connection.routing();
     connection.loop().execute(() -> routing.route(address, partition, found::complete));

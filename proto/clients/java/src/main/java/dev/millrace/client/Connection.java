@@ -15,6 +15,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -204,29 +205,29 @@ final class Connection {
 
   private boolean isFull(ManagedChannel used) {
     return streams.size() >= STREAMS_MAX
-        && streams.stream().filter(stream -> stream.channel() == used).count() >= STREAMS_MAX;
+        && streams.stream().filter(stream -> Objects.equals(stream.channel(), used)).count()
+            >= STREAMS_MAX;
   }
 
   /** Writes the id of a cluster as brokers write it in headers, which have only printable ASCII. */
   static String escape(String id) {
     StringBuilder escaped = new StringBuilder();
     id.codePoints()
-        .forEach(
-            letter -> {
-              switch (letter) {
-                case '\t' -> escaped.append("\\t");
-                case '\r' -> escaped.append("\\r");
-                case '\n' -> escaped.append("\\n");
-                case '\'', '"', '\\' -> escaped.append('\\').appendCodePoint(letter);
-                default -> {
-                  if (letter >= ' ' && letter <= '~') {
-                    escaped.appendCodePoint(letter);
-                  } else {
-                    escaped.append("\\u{").append(Integer.toHexString(letter)).append('}');
-                  }
-                }
+        .forEach(letter -> {
+          switch (letter) {
+            case '\t' -> escaped.append("\\t");
+            case '\r' -> escaped.append("\\r");
+            case '\n' -> escaped.append("\\n");
+            case '\'', '"', '\\' -> escaped.append('\\').appendCodePoint(letter);
+            default -> {
+              if (letter >= ' ' && letter <= '~') {
+                escaped.appendCodePoint(letter);
+              } else {
+                escaped.append("\\u{").append(Integer.toHexString(letter)).append('}');
               }
-            });
+            }
+          }
+        });
     return escaped.toString();
   }
 
@@ -276,25 +277,23 @@ final class Connection {
   private <F extends WireWriter.Part, R extends WireWriter.Part> CompletableFuture<R> once(
       F question, boolean isNoted, Function<Stream.Listener<R>, Stream<F, R>> opening) {
     CompletableFuture<R> answer = new CompletableFuture<>();
-    loop.execute(
-        () -> {
-          try {
-            Stream<F, R> call = opening.apply(new Answer<>(answer));
-            call.send(question);
-            call.finish();
-            answer.exceptionally(
-                failure -> {
-                  if (!(failure instanceof MillraceException error)) {
-                    loop.execute(call::cancel);
-                  } else if (isNoted && error.isTransient()) {
-                    loop.execute(() -> failed(call, error));
-                  }
-                  return null;
-                });
-          } catch (MillraceException failure) {
-            answer.completeExceptionally(failure);
+    loop.execute(() -> {
+      try {
+        Stream<F, R> call = opening.apply(new Answer<>(answer));
+        call.send(question);
+        call.finish();
+        answer.exceptionally(failure -> {
+          if (!(failure instanceof MillraceException error)) {
+            loop.execute(call::cancel);
+          } else if (isNoted && error.isTransient()) {
+            loop.execute(() -> failed(call, error));
           }
+          return null;
         });
+      } catch (MillraceException failure) {
+        answer.completeExceptionally(failure);
+      }
+    });
     return answer;
   }
 
@@ -361,7 +360,7 @@ final class Connection {
     if (route.isDirect()) {
       standIn = standIn == route.node() && (isAway || !route.isLeader()) ? null : standIn;
       route.node().failed(isUnreachable, System.nanoTime());
-    } else if (channel != null && (stream == null || stream.channel() == channel)) {
+    } else if (channel != null && (stream == null || Objects.equals(stream.channel(), channel))) {
       server = (server + 1) % servers.size();
       disconnect();
     }
@@ -378,7 +377,7 @@ final class Connection {
 
   /** Records that a broker has sent data. */
   void heard(Stream<?, ?> stream) {
-    standIn = stream.channel() == channel ? null : standIn;
+    standIn = Objects.equals(stream.channel(), channel) ? null : standIn;
     probes.answered();
     heardAt = System.nanoTime();
     wasHeard = true;

@@ -44,26 +44,25 @@ public record Header(String name, Object value) {
   static Protocol.Header toWire(String name, Object value) {
     Protocol.Header wire = new Protocol.Header();
     wire.name = name;
-    if (value instanceof String text) {
-      wire.text = text;
-    } else if (value instanceof byte[] binary) {
-      wire.binary = binary;
-    } else if (value instanceof Double || value instanceof Float) {
-      wire.decimal = ((Number) value).doubleValue();
-    } else if (value instanceof Long || value instanceof Integer || value instanceof Short) {
-      wire.integer = ((Number) value).longValue();
-    } else if (value instanceof Boolean flag) {
-      wire.boolean_ = flag;
-    } else if (value instanceof Instant time) {
-      wire.time = time;
-    } else if (value instanceof List<?> values) {
-      wire.list = new Protocol.HeaderList();
-      values.forEach(inner -> wire.list.entries.add(toWire("", inner)));
-    } else if (value instanceof Map<?, ?> fields) {
-      wire.table = new Protocol.HeaderList();
-      fields.forEach((key, inner) -> wire.table.entries.add(toWire(String.valueOf(key), inner)));
-    } else if (value != null) {
-      throw new IllegalArgumentException("a header cannot have a " + value.getClass().getName());
+    switch (value) {
+      case null -> {}
+      case String text -> wire.text = text;
+      case byte[] binary -> wire.binary = binary;
+      case Double _, Float _ -> wire.decimal = ((Number) value).doubleValue();
+      case Long _, Integer _, Short _ -> wire.integer = ((Number) value).longValue();
+      case Boolean flag -> wire.boolean_ = flag;
+      case Instant time -> wire.time = time;
+      case List<?> values -> {
+        wire.list = new Protocol.HeaderList();
+        values.forEach(inner -> wire.list.entries.add(toWire("", inner)));
+      }
+      case Map<?, ?> fields -> {
+        wire.table = new Protocol.HeaderList();
+        fields.forEach((key, inner) -> wire.table.entries.add(toWire(String.valueOf(key), inner)));
+      }
+      default ->
+          throw new IllegalArgumentException(
+              "a header cannot have a " + value.getClass().getName());
     }
     return wire;
   }

@@ -51,14 +51,13 @@ final class Loop implements Executor {
   /** Runs a function on the loop's thread, and returns its result. */
   <T> CompletableFuture<T> ask(Callable<T> question) {
     CompletableFuture<T> answer = new CompletableFuture<>();
-    execute(
-        () -> {
-          try {
-            answer.complete(question.call());
-          } catch (Exception failure) {
-            answer.completeExceptionally(failure);
-          }
-        });
+    execute(() -> {
+      try {
+        answer.complete(question.call());
+      } catch (Exception failure) {
+        answer.completeExceptionally(failure);
+      }
+    });
     return answer;
   }
 

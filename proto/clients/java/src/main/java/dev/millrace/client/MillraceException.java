@@ -51,6 +51,8 @@ public class MillraceException extends RuntimeException {
   private final String reason;
   private final Applied applied;
   private final Duration retryAfter;
+
+  @SuppressWarnings("serial") // The JDK's unmodifiable maps are serializable.
   private final Map<String, String> metadata;
 
   MillraceException(String reason, String message, Applied applied) {

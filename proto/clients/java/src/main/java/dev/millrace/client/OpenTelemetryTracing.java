@@ -10,7 +10,6 @@ import io.opentelemetry.context.Context;
 import io.opentelemetry.context.Scope;
 import io.opentelemetry.context.propagation.TextMapGetter;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 
 /**
@@ -78,11 +77,6 @@ public final class OpenTelemetryTracing implements Tracing {
 
   /** Reads the trace context of a message. */
   private static final class Getter implements TextMapGetter<Message> {
-    @Override
-    public Iterable<String> keys(Message message) {
-      return List.of(HEADER);
-    }
-
     @Override
     public String get(Message message, String key) {
       return key.equals(HEADER) && !message.traceparent().isEmpty() ? message.traceparent() : null;

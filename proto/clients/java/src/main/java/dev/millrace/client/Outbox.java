@@ -344,7 +344,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   private void refused(Backlog.Batch batch, MillraceException error) {
     String reason = error.reason();
     boolean isFault = reason.equals("INVALID_ARGUMENT") || reason.equals("MESSAGE_TOO_LARGE");
-    if (error.isTransient() && !isLate(batch.items.get(0))) {
+    if (error.isTransient() && !isLate(batch.items.getFirst())) {
       // Send nothing more on this stream, so that later messages cannot overtake this batch.
       isDraining = true;
       refusal = refusal == null ? error : refusal;
@@ -470,7 +470,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
 
   /** Fails messages that no server has accepted within the time limit. */
   private void giveUp(MillraceException error) {
-    while (!backlog.again.isEmpty() && isLate(backlog.again.peek().items.get(0))) {
+    while (!backlog.again.isEmpty() && isLate(backlog.again.peek().items.getFirst())) {
       fail(backlog.again.poll(), error);
     }
     ArrayDeque<Backlog.Item> waiting = backlog.waiting;

@@ -54,7 +54,7 @@ final class Prefetch {
     long ended = now.ended() - since.ended();
     long busy = Math.max(now.busyNanos() - since.busyNanos(), 1_000);
     double wanted = (double) ended * AHEAD_NANOS / busy;
-    ahead = (int) Math.min(wanted, Math.min(Math.max(ahead * 2, 1), MESSAGES_MAX));
+    ahead = (int) Math.min(wanted, Math.clamp(ahead * 2L, 1, MESSAGES_MAX));
     changed = now;
     // Handlers that began together end together, so a measurement covers all of them.
     if (busy >= AHEAD_NANOS && ended >= now.slots()) {

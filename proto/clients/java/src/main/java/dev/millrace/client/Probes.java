@@ -44,11 +44,10 @@ final class Probes {
     if (verdict == null) {
       verdict =
           probe(server)
-              .thenCompose(
-                  failure ->
-                      isUnanswered(failure)
-                          ? firstToAnswer(others)
-                          : CompletableFuture.completedFuture(null))
+              .thenCompose(failure ->
+                  isUnanswered(failure)
+                      ? firstToAnswer(others)
+                      : CompletableFuture.completedFuture(null))
               .thenApply(other -> judged(server, other));
       verdicts.put(server, verdict);
     }
@@ -99,12 +98,11 @@ final class Probes {
       Object asked = new Object();
       doubt = asked;
       firstToAnswer(connection.besides(null))
-          .thenAccept(
-              server -> {
-                if (asked.equals(doubt)) {
-                  tell(server != null);
-                }
-              });
+          .thenAccept(server -> {
+            if (asked.equals(doubt)) {
+              tell(server != null);
+            }
+          });
     }
   }
 

@@ -6,12 +6,14 @@ import java.util.List;
 public final class PublishException extends MillraceException {
   private static final long serialVersionUID = 1;
 
+  @SuppressWarnings("serial") // The JDK's unmodifiable lists are serializable.
   private final List<MillraceException> failures;
+
   private final transient List<Refusal> refused;
   private final long count;
 
   PublishException(List<Refusal> refused, long count) {
-    this(refused.get(0).error(), refused, count);
+    this(refused.getFirst().error(), refused, count);
   }
 
   private PublishException(MillraceException first, List<Refusal> refused, long count) {

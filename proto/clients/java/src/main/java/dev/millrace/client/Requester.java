@@ -81,12 +81,11 @@ final class Requester {
       String replyTo = Waits.get(request.opened, timeout).name;
       Message limited = Deadline.set(question, timeout.minusNanos(System.nanoTime() - begun));
       published = publish.apply(limited.withCorrelationId(request.id).withReplyTo(replyTo));
-      published.whenComplete(
-          (stored, failure) -> {
-            if (failure != null) {
-              request.answer.completeExceptionally(failure);
-            }
-          });
+      published.whenComplete((stored, failure) -> {
+        if (failure != null) {
+          request.answer.completeExceptionally(failure);
+        }
+      });
       return Waits.get(request.answer, timeout.minusNanos(System.nanoTime() - begun));
     } catch (MillraceException failure) {
       if (failure.reason().equals(MillraceException.DEADLINE_EXCEEDED)) {
@@ -135,15 +134,14 @@ final class Requester {
   void stop() {
     connection
         .loop()
-        .execute(
-            () -> {
-              isStopped = true;
-              reopening.cancel();
-              refuse(MillraceException.closed());
-              if (address != null) {
-                address.lose();
-              }
-            });
+        .execute(() -> {
+          isStopped = true;
+          reopening.cancel();
+          refuse(MillraceException.closed());
+          if (address != null) {
+            address.lose();
+          }
+        });
   }
 
   private static MillraceException noAnswer(String text) {

@@ -123,7 +123,7 @@ final class Routing {
         request,
         (answer, failure) -> {
           if (answer != null && answer.located.size() == 1) {
-            view.remember(address, answer.located.get(0).shards);
+            view.remember(address, answer.located.getFirst().shards);
           }
           OptionalInt shard = view.shard(address, partition);
           if (shard.isPresent()) {

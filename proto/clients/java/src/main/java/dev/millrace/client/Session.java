@@ -455,7 +455,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
       held.put(wire.tag, lease);
       fresh.add(new Delivery(wire, lease, connection));
     }
-    Duration lease = deliveries.isEmpty() ? null : deliveries.get(0).lease;
+    Duration lease = deliveries.isEmpty() ? null : deliveries.getFirst().lease;
     if (lease != null && !lease.isZero() && lease.toNanos() != leaseNanos) {
       leaseNanos = lease.toNanos();
       long soon = System.nanoTime() + leaseNanos / 3;

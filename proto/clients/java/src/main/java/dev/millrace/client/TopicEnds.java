@@ -48,7 +48,8 @@ final class TopicEnds {
       request.messagesMax = 1;
       request.bytesMax = 1;
       Protocol.ReadResponse found = Calls.call(connection, READ, request, deadline);
-      starts.put(partition, found.messages.isEmpty() ? found.next : found.messages.get(0).offset);
+      starts.put(
+          partition, found.messages.isEmpty() ? found.next : found.messages.getFirst().offset);
       ends.put(partition, found.available == null ? found.next : found.available.end);
     }
   }
@@ -56,7 +57,7 @@ final class TopicEnds {
   private List<Integer> partitions(String address) {
     Protocol.LocateRequest request = new Protocol.LocateRequest();
     request.addresses.add(address);
-    Protocol.Located located = Calls.call(connection, LOCATE, request, deadline).located.get(0);
+    Protocol.Located located = Calls.call(connection, LOCATE, request, deadline).located.getFirst();
     if (located.refused != null) {
       throw Wire.exception(located.refused);
     }

@@ -146,9 +146,8 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
     frame.open.credit = new Protocol.ConsumeCredit();
     frame.open.credit.messages = AHEAD_MESSAGES;
     frame.open.credit.bytes = AHEAD_BYTES;
-    next.forEach(
-        (partition, offset) ->
-            frame.open.partitions.add(start(partition, Position.offset(offset))));
+    next.forEach((partition, offset) ->
+        frame.open.partitions.add(start(partition, Position.offset(offset))));
     if (from.partition != Position.ALL && next.isEmpty()) {
       frame.open.partitions.add(start(from.partition, from));
     }

@@ -75,12 +75,11 @@ public final class Work {
   }
 
   /**
-   * Uses virtual threads if Java has them (version 21 or newer), otherwise ordinary ones. Suitable
-   * for hundreds of handlers that mostly wait. Not suitable for long computations, because virtual
-   * threads are not preempted.
+   * Uses virtual threads. Suitable for hundreds of handlers that mostly wait. Not suitable for long
+   * computations, because virtual threads are not preempted.
    */
   public Work onVirtualThreads() {
-    return withThreads(Threads.virtualIfPossible("millrace-worker"));
+    return withThreads(Threads.virtual("millrace-worker"));
   }
 
   /** Uses threads of this factory, one for each message that is handled at the same time. */

@@ -103,7 +103,7 @@ public final class Worker implements AutoCloseable {
     try {
       for (List<Delivery> next = take(); !next.isEmpty(); ) {
         work(next);
-        Delivery behind = turns.next(Keys.name(next.get(0).wire));
+        Delivery behind = turns.next(Keys.name(next.getFirst().wire));
         next = behind == null ? take() : List.of(behind);
       }
     } catch (MillraceException failure) {
@@ -152,7 +152,7 @@ public final class Worker implements AutoCloseable {
     Task task = new Task(Thread.currentThread());
     tasks.add(task);
     if (batches == null) {
-      batch.get(0).lease.onLoss(task::stop);
+      batch.getFirst().lease.onLoss(task::stop);
     }
     Throwable failure = null;
     try {

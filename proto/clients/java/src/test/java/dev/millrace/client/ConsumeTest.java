@@ -62,13 +62,12 @@ class ConsumeTest {
   @Test
   void messageThatCrossesTheCloseOfASessionIsLeftToTheBroker() throws Exception {
     FakeQueue queue = new FakeQueue("last");
-    connect(
-        (frame, call) -> {
-          queue.heard(frame, call);
-          if (frame.close != null) {
-            FakeQueue.deliver(call, "late");
-          }
-        });
+    connect((frame, call) -> {
+      queue.heard(frame, call);
+      if (frame.close != null) {
+        FakeQueue.deliver(call, "late");
+      }
+    });
     CountDownLatch handled = new CountDownLatch(1);
     try (Worker worker = client.work("queue/billing", order -> handled.countDown())) {
       handled.await();
@@ -119,28 +118,27 @@ class ConsumeTest {
   @Test
   void aSettlementWhoseAnswerWasLostIsSentAgain() throws Exception {
     FakeQueue queue = new FakeQueue("late");
-    connect(
-        (frame, call) -> {
-          boolean isVerdict =
-              frame.settle != null
-                  && frame.settle.settlements.get(0).outcome == Protocol.SettlementOutcome.ACCEPT;
-          if (isVerdict && broker.consuming.size() == 1) {
-            call.fail();
-          } else if (isVerdict) {
-            Protocol.SettleRefusal refusal = new Protocol.SettleRefusal();
-            refusal.tag = "late";
-            refusal.error = new Protocol.Error();
-            refusal.error.reason = MillraceException.STALE_DELIVERY;
-            refusal.error.applied = Protocol.Applied.NOT_APPLIED;
-            Protocol.ConsumeReply reply = new Protocol.ConsumeReply();
-            reply.results = new Protocol.SettleResults();
-            reply.results.sequence = frame.settle.sequence;
-            reply.results.refused.add(refusal);
-            call.send(reply);
-          } else {
-            queue.heard(frame, call);
-          }
-        });
+    connect((frame, call) -> {
+      boolean isVerdict =
+          frame.settle != null
+              && frame.settle.settlements.get(0).outcome == Protocol.SettlementOutcome.ACCEPT;
+      if (isVerdict && broker.consuming.size() == 1) {
+        call.fail();
+      } else if (isVerdict) {
+        Protocol.SettleRefusal refusal = new Protocol.SettleRefusal();
+        refusal.tag = "late";
+        refusal.error = new Protocol.Error();
+        refusal.error.reason = MillraceException.STALE_DELIVERY;
+        refusal.error.applied = Protocol.Applied.NOT_APPLIED;
+        Protocol.ConsumeReply reply = new Protocol.ConsumeReply();
+        reply.results = new Protocol.SettleResults();
+        reply.results.sequence = frame.settle.sequence;
+        reply.results.refused.add(refusal);
+        call.send(reply);
+      } else {
+        queue.heard(frame, call);
+      }
+    });
     Delivery order = take(1).get(0);
     order.accept();
     CompletionException failure =

@@ -69,13 +69,12 @@ final class FakeCluster implements AutoCloseable {
     Protocol.RoutingState state = new Protocol.RoutingState();
     state.clusterId = "ö";
     state.nodeId = node;
-    addresses.forEach(
-        (name, address) -> {
-          Protocol.RoutingNode known = new Protocol.RoutingNode();
-          known.nodeId = name;
-          known.clientAddress = address;
-          state.nodes.add(known);
-        });
+    addresses.forEach((name, address) -> {
+      Protocol.RoutingNode known = new Protocol.RoutingNode();
+      known.nodeId = name;
+      known.clientAddress = address;
+      state.nodes.add(known);
+    });
     Protocol.ShardLeader led = new Protocol.ShardLeader();
     led.shard = 1;
     led.nodeId = leader;

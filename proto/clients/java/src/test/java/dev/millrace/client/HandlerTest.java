@@ -150,11 +150,10 @@ class HandlerTest {
     CountDownLatch handled = new CountDownLatch(1);
     Work how =
         Work.concurrency(1)
-            .withThreads(
-                task -> {
-                  thread.complete(new Thread(task));
-                  return thread.join();
-                });
+            .withThreads(task -> {
+              thread.complete(new Thread(task));
+              return thread.join();
+            });
     try (Worker worker = client.work("queue/billing", order -> handled.countDown(), how)) {
       thread.get().interrupt();
       client.publish("queue/billing", Message.of("5 EUR"));

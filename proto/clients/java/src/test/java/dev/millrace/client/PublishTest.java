@@ -62,15 +62,14 @@ class PublishTest {
   @Test
   void aPublishIsRepeatedUnderItsNumberUntilItIsDecided() throws Exception {
     try (FakeBroker broker =
-            broker(
-                (frame, call) -> {
-                  // The first broker crashes and loses the message.
-                  if (frame.batches.get(0).ageMs == 0) {
-                    call.fail();
-                  } else {
-                    call.send(decision(frame.sequence, stored(1L << 60)));
-                  }
-                });
+            broker((frame, call) -> {
+              // The first broker crashes and loses the message.
+              if (frame.batches.get(0).ageMs == 0) {
+                call.fail();
+              } else {
+                call.send(decision(frame.sequence, stored(1L << 60)));
+              }
+            });
         Client client = Client.connect(broker.url())) {
       Receipt receipt = client.publish("queue/billing", Message.of("5 EUR"));
       assertEquals(new Receipt(0, OptionalLong.of(1L << 60), true, 3, false), receipt);
@@ -138,17 +137,14 @@ class PublishTest {
   @Test
   void aPublisherNamesWhatWasRefusedOnce() throws Exception {
     try (FakeBroker broker =
-            broker(
-                (frame, call) -> {
-                  Protocol.PublishResult[] results =
-                      frame.batches.stream()
-                          .map(batch -> new String(batch.records, StandardCharsets.UTF_8))
-                          .map(
-                              text ->
-                                  text.contains("bad") ? refused("INVALID_ARGUMENT") : stored(0))
-                          .toArray(Protocol.PublishResult[]::new);
-                  call.send(decision(frame.sequence, results));
-                });
+            broker((frame, call) -> {
+              Protocol.PublishResult[] results =
+                  frame.batches.stream()
+                      .map(batch -> new String(batch.records, StandardCharsets.UTF_8))
+                      .map(text -> text.contains("bad") ? refused("INVALID_ARGUMENT") : stored(0))
+                      .toArray(Protocol.PublishResult[]::new);
+              call.send(decision(frame.sequence, results));
+            });
         Client client = Client.connect(broker.url())) {
       Publisher orders = client.publisher("topic/orders");
       for (String text : List.of("fine", "bad", "fine, too")) {
@@ -165,11 +161,10 @@ class PublishTest {
   @Test
   void aCallbackThatWaitsForTheClientIsToldSo() throws Exception {
     try (FakeBroker broker =
-            broker(
-                (frame, call) -> {
-                  Thread.sleep(50);
-                  call.send(decision(frame.sequence, stored(0)));
-                });
+            broker((frame, call) -> {
+              Thread.sleep(50);
+              call.send(decision(frame.sequence, stored(0)));
+            });
         Client client = Client.connect(broker.url())) {
       Message message = Message.of("");
       assertThrows(

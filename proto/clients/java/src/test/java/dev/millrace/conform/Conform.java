@@ -149,16 +149,15 @@ public final class Conform {
     for (long number : command.numbers) {
       client
           .publishAsync(command.address, message(number, command.bytes))
-          .whenComplete(
-              (receipt, failure) -> {
-                if (failure instanceof MillraceException refusal) {
-                  refused(number, refusal);
-                } else {
-                  Long offset = receipt.offset().isPresent() ? receipt.offset().getAsLong() : null;
-                  say("stored", fields("number", number, "offset", offset));
-                }
-                undecided.countDown();
-              });
+          .whenComplete((receipt, failure) -> {
+            if (failure instanceof MillraceException refusal) {
+              refused(number, refusal);
+            } else {
+              Long offset = receipt.offset().isPresent() ? receipt.offset().getAsLong() : null;
+              say("stored", fields("number", number, "offset", offset));
+            }
+            undecided.countDown();
+          });
     }
     undecided.await();
   }
