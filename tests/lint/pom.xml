@@ -11,10 +11,20 @@
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-checkstyle-plugin</artifactId>
         <version>3.6.0</version>
+        <dependencies>
+          <!-- The plugin's own Checkstyle cannot read Java 25. -->
+          <dependency>
+            <groupId>com.puppycrawl.tools</groupId>
+            <artifactId>checkstyle</artifactId>
+            <version>14.6.0</version>
+          </dependency>
+        </dependencies>
         <configuration>
           <configLocation>google_checks.xml</configLocation>
           <violationSeverity>warning</violationSeverity>
           <inputEncoding>UTF-8</inputEncoding>
+          <!-- The programs are run by the names of their classes alone. -->
+          <violationIgnore>PackageDeclaration</violationIgnore>
         </configuration>
       </plugin>
     </plugins>

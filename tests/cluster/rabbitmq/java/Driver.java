@@ -23,7 +23,9 @@ import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * The driver of the test kit's scenarios for RabbitMQ's client for Java: Driver PORT [TOKEN_FILE]
+ * The driver of the test kit's scenarios for RabbitMQ's client for Java.
+ *
+ * <p>Usage: Driver PORT [TOKEN_FILE]
  *
  * <p>Commands and answers are described in tests/kit/src/fronts/subprocess.rs. The library's own
  * recovery brings back the connection, the channel and the consumer. The driver only repeats the
