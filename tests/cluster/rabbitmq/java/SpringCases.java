@@ -60,10 +60,10 @@ final class SpringCases {
     for (String key : List.of("order.placed", "other")) {
       var sent = new CorrelationData();
       TEMPLATE.convertAndSend(exchange.getName(), key, key, sent);
-      Cases.same(sent.getFuture().get(Cases.LIMIT_MILLIS, TimeUnit.MILLISECONDS).isAck(), true);
+      Cases.same(sent.getFuture().get(Cases.LIMIT_MILLIS, TimeUnit.MILLISECONDS).ack(), true);
       Cases.same(sent.getReturned() != null, key.equals("other"));
     }
-    Cases.same(ADMIN.getQueueInfo(queue.getName()).getMessageCount(), 1);
+    Cases.same(ADMIN.getQueueInfo(queue.getName()).getMessageCount(), 1L);
     Cases.same(TEMPLATE.receiveAndConvert(queue.getName(), Cases.LIMIT_MILLIS), "order.placed");
     Cases.same(ADMIN.getQueueInfo(Cases.name()), null);
   }

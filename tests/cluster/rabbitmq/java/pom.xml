@@ -9,7 +9,7 @@
     <dependency>
       <groupId>com.rabbitmq</groupId>
       <artifactId>amqp-client</artifactId>
-      <version>5.23.0</version>
+      <version>5.39.0</version>
     </dependency>
     <dependency>
       <groupId>com.rabbitmq</groupId>
@@ -19,25 +19,31 @@
     <dependency>
       <groupId>com.rabbitmq.jms</groupId>
       <artifactId>rabbitmq-jms</artifactId>
-      <version>3.4.0</version>
+      <version>3.7.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.amqp</groupId>
       <artifactId>spring-rabbit</artifactId>
-      <version>3.2.5</version>
+      <version>4.2.1</version>
     </dependency>
     <!-- PerfTest needs a newer one than the client names. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-api</artifactId>
-      <version>2.0.16</version>
+      <version>2.0.20</version>
+    </dependency>
+    <!-- Spring needs a newer one than PerfTest names. -->
+    <dependency>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-commons</artifactId>
+      <version>1.18.1</version>
     </dependency>
   </dependencies>
   <build>
     <plugins>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>
