@@ -42,15 +42,23 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - uses: actions/setup-node@v5
         with:
-          node-version: "22"
+          node-version: "26"
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - name: Install Maven 3.10
+        run: |
+          mvn --batch-mode --quiet dependency:unpack -DoutputDirectory="$RUNNER_TEMP" \
+            -DmarkersDirectory="$RUNNER_TEMP" -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin
+          echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
       - name: Install the toolchain of rust-toolchain.toml
         run: |
           rustup toolchain install --no-self-update

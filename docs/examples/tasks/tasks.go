@@ -65,8 +65,7 @@ func publish(ctx context.Context, client *millrace.Client) error {
 
 	// task: Handle an error
 	_, err = client.Publish(ctx, "queue/missing", millrace.Message{Payload: []byte("5 EUR")})
-	var refusal *millrace.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*millrace.Error](err); ok {
 		fmt.Println("refused:", refusal.Reason)
 	}
 	// end

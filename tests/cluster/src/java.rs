@@ -59,7 +59,7 @@ fn command(project: &Path, arguments: &str) -> Command {
 }
 
 async fn run(maven: Command) -> Result<()> {
-    // Maven 3.8 does not lock its local repository.
+    // Tests share the local repository, and the output of the client.
     let _lock = cache::lock("maven").await?;
     program::succeed(maven).await
 }

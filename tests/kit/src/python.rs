@@ -73,7 +73,8 @@ impl Environment {
             pip.arg(cache::source(&requirements));
             program::succeed(pip).await
         };
-        let folder = cache::prepared(&format!("python-{name}"), &[&requirements], install).await?;
+        let folder =
+            cache::prepared(&format!("python3.15-{name}"), &[&requirements], install).await?;
         Ok(folder.join("bin/python"))
     }
 }

@@ -73,11 +73,10 @@ static RECIPES: [Recipe; 23] = [
     .from(&[Debian("chromium fonts-inter")]),
     Recipe::programs(Need::Cxx, "a C++ compiler", "${CXX:-c++} --version").from(&[Debian("g++")]),
     Recipe::programs(Need::Fuse, "FUSE", "true").and_kernel("unshare --mount true <>/dev/fuse"),
-    // From this version on, `go` fetches the newer toolchain that a module asks for.
     Recipe::programs(
         Need::Go,
-        "Go 1.21 or newer (https://go.dev/doc/install)",
-        r"go version | grep -E ' go1\.(2[1-9]|[3-9][0-9])'",
+        "Go 1.27 or newer (https://go.dev/doc/install)",
+        r"go version | grep -E ' go1\.(2[7-9]|[3-9][0-9])'",
     ),
     Recipe::programs(Need::Helm, "Helm", "command -v helm").from(&[
         Conda("kubernetes-helm=4.0.5"),
@@ -85,17 +84,15 @@ static RECIPES: [Recipe; 23] = [
     ]),
     Recipe::programs(
         Need::Java,
-        "a JDK with Maven",
-        "javac -version && command -v mvn",
-    )
-    .from(&[Debian("default-jdk-headless maven")]),
+        "Java 25 with Maven 3.10, or newer",
+        r"javac --release 25 --version && mvn --version | grep -E 'Maven (3\.[1-9][0-9]|[4-9])'",
+    ),
     // The formats of profiles change with LLVM, so this has to be the version in rustc.
     Recipe::programs(
         Need::LlvmProfdata,
-        "llvm-profdata 22 (rustup's component llvm-tools has it; put it on the path)",
-        "llvm-profdata --version | grep -F 'version 22.'",
-    )
-    .from(&[Conda("llvm-tools=22.1.2")]),
+        "llvm-profdata 23 (rustup's component llvm-tools has it; put it on the path)",
+        "llvm-profdata --version | grep -F 'version 23.'",
+    ),
     Recipe::programs(
         Need::LoopDevices,
         "ext4 on a loop device",
@@ -127,13 +124,12 @@ static RECIPES: [Recipe; 23] = [
         Conda("cargo-nextest=0.9.132"),
         Cargo("cargo-nextest@0.9.132"),
     ]),
-    // The client's linters need this version. Debian has it from release 13 on.
     Recipe::programs(
         Need::Node,
-        "Node.js 20.19 or newer with npm",
-        r"command -v npm && node --version | grep -E '^v(20\.(19|2[0-9])|2[2-9]|[3-9][0-9])\.'",
+        "Node.js 26 or newer with npm",
+        r"command -v npm && node --version | grep -E '^v(2[6-9]|[3-9][0-9])\.'",
     )
-    .from(&[Conda("nodejs=22.22.3"), Debian("nodejs npm")]),
+    .from(&[Conda("nodejs=26.10.0")]),
     Recipe::programs(
         Need::Postgresql,
         "Debian's PostgreSQL",
@@ -148,10 +144,10 @@ static RECIPES: [Recipe; 23] = [
     .from(&[Unpacked("prometheus")]),
     Recipe::programs(
         Need::Python,
-        "Python 3.11 or newer with venv",
-        "python3 -c 'import ensurepip, tomllib'",
+        "Python 3.15 or newer with venv",
+        "python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))'",
     )
-    .from(&[Debian("python3-venv")]),
+    .from(&[Conda("python=3.15.1")]),
     Recipe::programs(
         Need::RustComponents,
         "rustfmt with clippy (rustup component add rustfmt clippy)",

@@ -61,7 +61,7 @@ fn signed(mut curl: Command) -> Command {
 #[tokio::test(flavor = "multi_thread")]
 async fn azurite_keeps_backups_with_a_key_and_with_a_sas_token() -> Result<()> {
     let install = async |folder: &Path| {
-        let line = "install --prefix . --ignore-scripts azurite@3.37.0";
+        let line = "install --prefix . --ignore-scripts azurite@3.38.0";
         program::succeed(npm::command(folder, line)).await
     };
     let folder = cache::prepared("azurite", &[SCRIPTS], install).await?;
