@@ -17,7 +17,7 @@ FROM scratch AS prebuilt
 ARG PREBUILT
 COPY --chmod=755 ${PREBUILT}/millrace ${PREBUILT}/millrace-operator ${PREBUILT}/LICENSES.txt* /
 
-FROM --platform=$BUILDPLATFORM rust:1.95.0-bookworm AS compiled
+FROM --platform=$BUILDPLATFORM rust:1.100.1-bookworm AS compiled
 ARG TARGETARCH
 WORKDIR /src
 # No here-documents in this file: Debian's buildah does not read them.

@@ -4,8 +4,7 @@
 //! The salt follows from the name alone. So all brokers send the same one, an old and a new
 //! password share it, and it does not tell whether a user exists.
 
-use hmac::digest::KeyInit;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256, Sha512};
 

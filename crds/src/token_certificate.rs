@@ -4,7 +4,7 @@
 //! it. The caller then sends the token inside that connection. This needs no CA, so it also works
 //! for a broker that is new, or whose own certificate has expired.
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use sha2::Sha256;
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use der::asn1::AnyRef;
-use der::{Decode as _, SliceReader, Tag, Tagged as _};
+use der::{Decode as _, SliceReader, Tag, TagNumber, Tagged as _};
 use k8s_openapi::jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
@@ -19,11 +19,11 @@ const LINE: usize = 64;
 /// Beginning of the extension with the alternative names: its object identifier, 2.5.29.17.
 const ALTERNATIVE_NAMES: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
 /// Tags of the version and of the extensions in a certificate.
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
+const VERSION: Tag = context_tag(0, true);
+const EXTENSIONS: Tag = context_tag(3, true);
 /// Tags of a DNS name and of an IP address among the alternative names.
-const DNS_NAME: u8 = 0x82;
-const IP_ADDRESS: u8 = 0x87;
+const DNS_NAME: Tag = context_tag(2, false);
+const IP_ADDRESS: Tag = context_tag(7, false);
 
 /// A certificate, with the fields that the operator decides by. Nothing in it is verified.
 #[derive(Clone, PartialEq, Eq)]
@@ -39,12 +39,20 @@ pub struct Certificate {
     pub ends: Timestamp,
 }
 
+const fn context_tag(number: u32, constructed: bool) -> Tag {
+    let number = TagNumber(number);
+    Tag::ContextSpecific {
+        constructed,
+        number,
+    }
+}
+
 impl Certificate {
     /// Reads a certificate; `None` if the bytes are something else.
     #[must_use]
     pub fn from_der(der: &[u8]) -> Option<Self> {
         let mut fields = signed_fields(der)?;
-        fields.retain(|field| field.tag().octet() != VERSION);
+        fields.retain(|field| field.tag() != VERSION);
         let [_serial, _algorithm, issuer, validity, subject] = *fields.first_chunk()?;
         let [begins, ends] = *elements(validity)?.first_chunk()?;
         let name = |it: AnyRef<'_>| (it.tag() == Tag::Sequence).then(|| it.value().to_vec());
@@ -117,14 +125,14 @@ impl Certificate {
             Ok(IpAddr::V6(address)) => (IP_ADDRESS, address.octets().to_vec()),
             Err(_) => (DNS_NAME, host.as_bytes().to_vec()),
         };
-        let is_host = |name: &AnyRef<'_>| name.tag().octet() == tag && name.value() == content;
+        let is_host = |name: &AnyRef<'_>| name.tag() == tag && name.value() == content;
         let names = self.alternative_names();
         names.is_some_and(|names| names.iter().any(is_host))
     }
 
     fn alternative_names(&self) -> Option<Vec<AnyRef<'_>>> {
         let fields = signed_fields(&self.der)?;
-        let extensions = fields.iter().find(|it| it.tag().octet() == EXTENSIONS)?;
+        let extensions = fields.iter().find(|it| it.tag() == EXTENSIONS)?;
         let mut extensions = Vec::<AnyRef<'_>>::from_der(extensions.value())
             .ok()?
             .into_iter();

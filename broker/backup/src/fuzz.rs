@@ -56,7 +56,7 @@ pub fn sample() -> BareBackup {
     let list = PackList::decode(&name, object(Part::PackList)).expect("just written");
     BareBackup {
         manifest: serde_json::to_vec(&manifest).expect("a manifest has only plain fields"),
-        list: postcard::to_allocvec(&list).expect("a list has only plain fields"),
+        list: postcard::to_vec(&list).expect("a list has only plain fields"),
         outline: object(Part::Outline(SHARD))[shard_index::MAGIC.len()..].to_vec(),
         pack: objects[&name.cluster.pack_key(list.packs[0].id)].to_vec(),
     }

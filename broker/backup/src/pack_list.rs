@@ -74,7 +74,7 @@ impl PackList {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        seal(&postcard::to_allocvec(self).expect("a list has only plain fields"))
+        seal(&postcard::to_vec(self).expect("a list has only plain fields"))
     }
 
     pub(crate) fn decode(name: &BackupName, content: &[u8]) -> Result<Self, BackupError> {

@@ -77,7 +77,8 @@ impl ShardIndex {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, MAGIC.to_vec()).expect("an outline has only plain fields")
+        postcard::serialize_with_flavor(self, MAGIC.to_vec())
+            .expect("an outline has only plain fields")
     }
 
     pub(crate) fn decode(

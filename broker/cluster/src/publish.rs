@@ -24,7 +24,7 @@ mod tally;
 use millrace_node::{Acknowledged, Batch, Broker, Movable, PublishOptions};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::base::amount::{Amount, OutgoingBatch};
 use crate::base::caller::Caller;
@@ -92,10 +92,10 @@ impl Target {
 }
 
 /// Indices of batches. Most publishes have one batch, for which this allocates nothing.
-pub(crate) type BatchIndices = SmallVec<[usize; 1]>;
+pub(crate) type BatchIndices = SmallVec<usize, 1>;
 
 /// Indices of the batches, grouped and sorted by shard and partition.
-pub(crate) type Groups = SmallVec<[((ShardId, u32), BatchIndices); 1]>;
+pub(crate) type Groups = SmallVec<((ShardId, u32), BatchIndices), 1>;
 
 /// Results of the batches, in the order of the batches; `None` if there is none yet.
 pub(crate) type Answers = Vec<Option<Published>>;
@@ -127,7 +127,7 @@ pub(crate) fn aim(
         match broker.aim(&target.address, &mut entry.batch) {
             Ok(place) => match groups.binary_search_by_key(&place, |group| group.0) {
                 Ok(known) => groups[known].1.push(at),
-                Err(new) => groups.insert(new, (place, smallvec![at])),
+                Err(new) => groups.insert(new, (place, SmallVec::from([at]))),
             },
             Err(refusal) => *answer = Some(Err(refusal)),
         }

@@ -9,6 +9,7 @@ mod selectors;
 pub(crate) mod with;
 
 use alloc::vec::Vec;
+use core::convert::Infallible;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -23,6 +24,10 @@ use fields::{Numbered, Parts};
 const ENTRY_VERSION: u8 = 2;
 /// Format version of entries and snapshots written by brokers without replication.
 const FIRST_VERSION: u8 = 1;
+
+type PostcardError = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
+/// A value that postcard has read, and the bytes after it.
+pub(crate) type Read<'a, T> = Result<(T, &'a [u8]), PostcardError>;
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -39,8 +44,8 @@ pub enum DecodeError {
         known: u8,
     },
     /// The bytes do not have the shape of the format.
-    #[error("malformed: {0}")]
-    Malformed(postcard::Error),
+    #[error("malformed: {0:?}")]
+    Malformed(PostcardError),
     /// The value is followed by this number of other bytes.
     #[error("{0} bytes are left over")]
     Trailing(usize),
@@ -67,35 +72,12 @@ impl DecodeError {
 fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_ENTRY_BYTES);
     bytes.push(version);
-    postcard::serialize_with_flavor(value, Appending(bytes))
+    postcard::serialize_with_flavor(value, bytes)
         .expect("a vector grows and every collection knows its length")
 }
 
 /// An entry that publishes fits, so that encoding it allocates once.
 const USUAL_ENTRY_BYTES: usize = 56;
-
-/// Appends whole slices to a vector; `postcard::to_extend` takes each byte from an iterator.
-struct Appending(Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Appending {
-    type Output = Vec<u8>;
-
-    #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
-        Ok(self.0)
-    }
-}
 
 /// Encodes a state. Its numbered fields are the sections behind what version 2 encodes.
 pub(crate) fn encode_state<T: Serialize + Numbered>(version: u8, state: &T) -> Vec<u8> {
@@ -107,7 +89,7 @@ pub(crate) fn encode_state<T: Serialize + Numbered>(version: u8, state: &T) -> V
 fn decode<T: DeserializeOwned>(
     version: u8,
     bytes: &[u8],
-    first: impl FnOnce(&[u8]) -> postcard::Result<(T, &[u8])>,
+    first: impl FnOnce(&[u8]) -> Read<'_, T>,
 ) -> Result<(T, &[u8]), DecodeError> {
     match bytes.split_first() {
         None => Err(DecodeError::Empty),
@@ -126,7 +108,7 @@ fn decode<T: DeserializeOwned>(
 pub(crate) fn decode_state<T: DeserializeOwned + Numbered>(
     version: u8,
     bytes: &[u8],
-    first: impl FnOnce(&[u8]) -> postcard::Result<(T, &[u8])>,
+    first: impl FnOnce(&[u8]) -> Read<'_, T>,
 ) -> Result<T, DecodeError> {
     let (mut state, sections) = decode(version, bytes, first)?;
     state.read(sections)?;
@@ -137,7 +119,7 @@ pub(crate) fn decode_state<T: DeserializeOwned + Numbered>(
 /// Also returns the bytes after the command.
 fn decode_entry<T, C>(
     bytes: &[u8],
-    first: impl FnOnce(&[u8]) -> postcard::Result<(T, &[u8])>,
+    first: impl FnOnce(&[u8]) -> Read<'_, T>,
 ) -> Result<(T, &[u8]), DecodeError>
 where
     T: DeserializeOwned,
@@ -148,7 +130,7 @@ where
 }
 
 /// Refuses a value that is followed by other bytes.
-pub(crate) fn whole<T>(read: postcard::Result<(T, &[u8])>) -> Result<T, DecodeError> {
+pub(crate) fn whole<T>(read: Read<'_, T>) -> Result<T, DecodeError> {
     let (value, left) = read.map_err(DecodeError::Malformed)?;
     if left.is_empty() {
         Ok(value)
@@ -162,7 +144,7 @@ pub(crate) fn whole<T>(read: postcard::Result<(T, &[u8])>) -> Result<T, DecodeEr
 pub(crate) fn checksum<T: Serialize + Numbered>(version: u8, state: &T) -> u64 {
     let mut hash = Fnv(FNV_BASIS);
     hash.extend([version]);
-    let mut hash = postcard::to_extend(state, hash)
+    postcard::to_extend(state, &mut hash)
         .expect("hashing takes any bytes and every collection knows its length");
     hash.extend(Parts::of(state).into_bytes());
     hash.0
@@ -170,9 +152,10 @@ pub(crate) fn checksum<T: Serialize + Numbered>(version: u8, state: &T) -> u64 {
 
 /// FNV-1a hash of the encoding of a value, without its numbered fields.
 pub(crate) fn hash(value: &impl Serialize) -> u64 {
-    let hash = postcard::to_extend(value, Fnv(FNV_BASIS));
-    hash.expect("hashing takes any bytes and every collection knows its length")
-        .0
+    let mut hash = Fnv(FNV_BASIS);
+    postcard::to_extend(value, &mut hash)
+        .expect("hashing takes any bytes and every collection knows its length");
+    hash.0
 }
 
 const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;

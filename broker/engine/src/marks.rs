@@ -258,7 +258,7 @@ mod tests {
             let with_keys = Marks::with_keys(messages.clone());
             let without = Marks::new(messages.clone());
             for marks in [&with_keys, &without] {
-                let encoded = postcard::to_allocvec(marks).unwrap();
+                let encoded = postcard::to_vec(marks).unwrap();
                 prop_assert_eq!(&postcard::from_bytes::<Marks>(&encoded).unwrap(), marks);
                 prop_assert_eq!(marks.check(count), Ok(()));
             }
@@ -284,7 +284,7 @@ mod tests {
             ..Mark::default()
         };
         let marks = Marks::new(vec![late; 10_000]);
-        assert!(postcard::to_allocvec(&marks).unwrap().len() < 20);
+        assert!(postcard::to_vec(&marks).unwrap().len() < 20);
         assert_eq!(Marks::new(vec![Mark::default(); 10_000]), Marks::default());
         let keyed = Marks::with_keys(vec![Mark::default(); 2]);
         assert!(keyed.has_keys() && !Marks::default().has_keys());

@@ -105,7 +105,7 @@ impl OrderedProducers {
                     return Ok(None);
                 }
                 if let Some(offsets) = known.batches.iter().find_map(|it| it.offsets(attempt)) {
-                    return Ok(Some(offsets).filter(|_| !mutant!(NumberAcceptedTwice)));
+                    return Ok((!mutant!(NumberAcceptedTwice)).then_some(offsets));
                 }
                 Some(next)
             }

@@ -214,9 +214,9 @@ pub(crate) struct QueueConfiguration<'a> {
 /// What operations did since the last `flush`.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Notes {
-    settled: SmallVec<[Offset; 2]>,
+    settled: SmallVec<Offset, 2>,
     /// Numbers of the messages that have left, by cause.
-    left: SmallVec<[(Fate, u64); 1]>,
+    left: SmallVec<(Fate, u64), 1>,
     /// Ranges of messages that were removed together.
     removed: Vec<Range<Offset>>,
     /// True if a pause may have ended, or a delivery may have made room.

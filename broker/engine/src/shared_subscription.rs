@@ -101,7 +101,7 @@ fn group_queue(name: &str, filter: &SubjectFilter, exchange: &str) -> String {
     if is_valid && !is_ambiguous && !text.contains('~') {
         return text;
     }
-    let whole = postcard::to_allocvec(&(exchange, name, filter)).expect("a vector grows");
+    let whole = postcard::to_vec(&(exchange, name, filter)).expect("a vector grows");
     let digest = Sha256::digest(whole).into_iter().take(16);
     let digest = digest.fold(0_u128, |all, byte| (all << 8) | u128::from(byte));
     let text = text.replace(char::is_control, "?");

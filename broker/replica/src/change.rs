@@ -2,9 +2,11 @@
 //! the same way on every replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use millrace_types::{NodeId, ReplicaId};
+use postcard::{DeserializerError, UnexpectedEnd};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +112,7 @@ pub(crate) fn check(changes: &[Change], members: &Members) -> Result<(), ChangeE
 
 /// Encodes the steps as the header of an entry of kind `Members`.
 pub(crate) fn encode(changes: &[Change]) -> Bytes {
-    let encoded = postcard::to_allocvec(changes).expect("a change is plain data");
+    let encoded = postcard::to_vec(changes).expect("a change is plain data");
     Bytes::from(encoded)
 }
 
@@ -127,7 +129,9 @@ pub(crate) struct Decoded {
 /// # Errors
 /// If the header cannot be decoded. All replicas have the same bytes, so each of them skips the
 /// change.
-pub(crate) fn decode(header: &[u8]) -> Result<Decoded, postcard::Error> {
+pub(crate) fn decode(
+    header: &[u8],
+) -> Result<Decoded, DeserializerError<UnexpectedEnd, Infallible>> {
     let mut decoded = Decoded {
         change: ConfChangeV2::default(),
         nodes: BTreeMap::new(),

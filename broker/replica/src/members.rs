@@ -133,7 +133,7 @@ impl Members {
     /// Encodes the members for a checkpoint.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("members are plain data")
+        postcard::to_vec(self).expect("members are plain data")
     }
 
     /// The members of a shard that begins with one replica, as a checkpoint stores them; `None` if

@@ -22,10 +22,10 @@ pub struct Point {
 
 impl Point {
     pub(crate) fn encode(&self) -> Bytes {
-        Bytes::from(postcard::to_allocvec(self).expect("a point is plain data"))
+        Bytes::from(postcard::to_vec(self).expect("a point is plain data"))
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, impl std::error::Error> {
         postcard::from_bytes(bytes)
     }
 }

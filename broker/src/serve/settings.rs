@@ -81,7 +81,7 @@ impl Settings {
     /// resolves. Cancel-safe.
     pub(super) async fn follow(&mut self, mut take_over: impl FnMut(&Self)) -> Infallible {
         if self.dir.is_none() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         loop {
             take_over(self);

@@ -307,7 +307,7 @@ pub(crate) fn write(
         members: members.into(),
         manifest,
     };
-    let head = postcard::to_allocvec(&head).expect("plain data in memory encodes");
+    let head = postcard::to_vec(&head).expect("plain data in memory encodes");
     let length = Bytes::copy_from_slice(&(head.len() as u64).to_le_bytes());
     Replacement::new(path, CHECKPOINT, vec![length, head.into(), snapshot])
 }
@@ -324,7 +324,7 @@ pub(crate) fn as_version_1(file: &Bytes) -> Option<Bytes> {
         term: head.term,
         manifest: head.manifest,
     };
-    let head = postcard::to_allocvec(&head).ok()?;
+    let head = postcard::to_vec(&head).ok()?;
     let length = Bytes::copy_from_slice(&(head.len() as u64).to_le_bytes());
     let kind = Kind {
         version: 1,

@@ -51,7 +51,8 @@ number!(
 number!(
     /// Id of a node, chosen at its first start and kept on its disk. People see it as 16
     /// hexadecimal digits.
-    NodeId(u64), "{:016x}"
+    NodeId(u64),
+    "{:016x}"
 );
 number!(
     /// A Raft term: increases with each election, and has at most one leader.

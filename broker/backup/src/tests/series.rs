@@ -118,7 +118,7 @@ fn latest_follows_restores_and_refuses_forks_and_strangers() {
         let third = rig.take_as("a-third", Some(&second));
         assert_eq!(rig.choose("latest").unwrap().name(), &third);
 
-        rig.take_as(other, Some(&old[1]).filter(|_| is_restored));
+        rig.take_as(other, is_restored.then_some(&old[1]));
         rig.take_as("a-third", Some(&second));
         assert!(
             matches!(rig.choose("latest"), Err(BackupError::Ambiguous { .. })),

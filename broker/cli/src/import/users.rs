@@ -217,7 +217,7 @@ fn grants(
                 ("write", "queues") if reaches_all => None,
                 // In RabbitMQ, the right to write to a queue only lets a user bind it.
                 ("write", "queues") => continue,
-                _ => Some(matching.collect::<Vec<_>>()).filter(|_| !is_all),
+                _ => (!is_all).then(|| matching.collect::<Vec<_>>()),
             };
             if names.as_ref().is_none_or(|names| !names.is_empty()) {
                 grants.push(Grant {

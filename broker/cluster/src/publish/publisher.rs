@@ -139,7 +139,7 @@ struct Sent {
     /// Indices of the batches that other nodes publish, and their future results.
     there: Vec<(BatchIndices, Found)>,
     /// Keeps the places of the sent batches in their lanes.
-    entered: SmallVec<[Entered; 1]>,
+    entered: SmallVec<Entered, 1>,
 }
 
 /// The place of a frame in the lane of a shard. The frame leaves the lane when this is dropped.
@@ -234,8 +234,8 @@ impl Publisher {
     ) -> Sent {
         let broker = self.0.cluster.broker();
         let groups = aim(broker, target, entries, answers);
-        let (mut here, mut there) = (SmallVec::<[(usize, Pipeline); 1]>::new(), Vec::new());
-        let (mut last, mut entered) = (None, SmallVec::<[Entered; 1]>::new());
+        let (mut here, mut there) = (SmallVec::<(usize, Pipeline), 1>::new(), Vec::new());
+        let (mut last, mut entered) = (None, SmallVec::<Entered, 1>::new());
         for ((shard, partition), places) in groups {
             let way = match last.take() {
                 Some((known, way)) if known == shard => way,
@@ -398,7 +398,7 @@ fn frame(target: &Target, partition: u32, batches: Vec<v1::RecordBatch>) -> v1::
 
 /// The batches for this node in their original order, with their indices.
 fn in_order(
-    mut here: SmallVec<[(usize, Pipeline); 1]>,
+    mut here: SmallVec<(usize, Pipeline), 1>,
     entries: &[OutgoingBatch],
 ) -> (BatchIndices, Vec<Batch>) {
     here.sort_unstable_by_key(|(at, _)| *at);

@@ -72,8 +72,8 @@ proptest! {
         for (copy, plain) in &copies {
             check(copy, plain);
         }
-        let bytes = postcard::to_allocvec(&chunks).unwrap();
-        prop_assert_eq!(&bytes, &postcard::to_allocvec(&plain).unwrap());
+        let bytes = postcard::to_vec(&chunks).unwrap();
+        prop_assert_eq!(&bytes, &postcard::to_vec(&plain).unwrap());
         prop_assert_eq!(postcard::from_bytes::<Chunks<u16, u32>>(&bytes), Ok(chunks));
     }
 }
@@ -136,8 +136,8 @@ fn keys_out_of_order_are_refused() {
     for keys in [[(2_u16, 1_u32), (1, 1)], [(1, 1), (1, 1)]] {
         let mut bytes = alloc::vec![2_u8];
         for (key, value) in keys {
-            bytes.extend(postcard::to_allocvec(&key).unwrap());
-            bytes.extend(postcard::to_allocvec(&value).unwrap());
+            bytes.extend(postcard::to_vec(&key).unwrap());
+            bytes.extend(postcard::to_vec(&value).unwrap());
         }
         assert!(postcard::from_bytes::<Chunks<u16, u32>>(&bytes).is_err());
     }

@@ -69,7 +69,7 @@ impl Parts {
         write(self);
         let length = self.bytes.len() - start;
         if length > 0 {
-            let head = postcard::to_allocvec(&(key, length)).expect("a vector grows");
+            let head = postcard::to_vec(&(key, length)).expect("a vector grows");
             self.bytes.splice(start..start, head);
         }
     }
@@ -85,7 +85,7 @@ impl Parts {
         self.needs = self.needs.max(Some(needs));
         self.part(&number, |to| {
             let bytes = core::mem::take(&mut to.bytes);
-            to.bytes = postcard::to_extend(value, bytes)
+            to.bytes = postcard::serialize_with_flavor(value, bytes)
                 .expect("a vector grows and every collection knows its length");
         });
     }

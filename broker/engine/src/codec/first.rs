@@ -26,7 +26,7 @@ const PUBLISH: u32 = 6;
 const APPLY_TOPOLOGY: u32 = 0;
 
 /// Reads an entry and returns the bytes after it.
-pub(super) fn entry(bytes: &[u8]) -> postcard::Result<(Entry, &[u8])> {
+pub(super) fn entry(bytes: &[u8]) -> super::Read<'_, Entry> {
     let (stamp, rest) = take::<Stamp>(bytes)?;
     let (kind, fields) = take::<u32>(rest)?;
     let (command, left) = match kind {
@@ -39,7 +39,7 @@ pub(super) fn entry(bytes: &[u8]) -> postcard::Result<(Entry, &[u8])> {
 }
 
 /// Reads an entry of the catalogue and returns the bytes after it.
-pub(super) fn catalogue_entry(bytes: &[u8]) -> postcard::Result<(CatalogueEntry, &[u8])> {
+pub(super) fn catalogue_entry(bytes: &[u8]) -> super::Read<'_, CatalogueEntry> {
     let (stamp, rest) = take::<Stamp>(bytes)?;
     let (kind, fields) = take::<u32>(rest)?;
     let (command, left) = match kind {
@@ -49,9 +49,7 @@ pub(super) fn catalogue_entry(bytes: &[u8]) -> postcard::Result<(CatalogueEntry,
     Ok((CatalogueEntry { stamp, command }, left))
 }
 
-fn convert<'a, A: Deserialize<'a> + Into<B>, B>(
-    bytes: &'a [u8],
-) -> postcard::Result<(B, &'a [u8])> {
+fn convert<'a, A: Deserialize<'a> + Into<B>, B>(bytes: &'a [u8]) -> super::Read<'a, B> {
     let (value, left) = take::<A>(bytes)?;
     Ok((value.into(), left))
 }

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use postcard::take_from_bytes;
 
-use super::{Appending, DecodeError};
+use super::DecodeError;
 use crate::command::Entry;
 
 /// Feature level from which on commands can share an entry.
@@ -55,7 +55,7 @@ impl Entry {
 }
 
 fn push_size(bytes: Vec<u8>, size: usize) -> Vec<u8> {
-    postcard::serialize_with_flavor(&size, Appending(bytes)).expect("a vector grows")
+    postcard::serialize_with_flavor(&size, bytes).expect("a vector grows")
 }
 
 fn split(mut header: &[u8], mut body: &[u8]) -> Result<Vec<(Entry, Bytes)>, DecodeError> {

@@ -327,7 +327,7 @@ mod tests {
                     let got = calendar.get(Offset::new(at)).map(|it| (it.at, it.priority));
                     prop_assert_eq!(got, map.get(&Offset::new(at)).copied());
                 }
-                let bytes = postcard::to_allocvec(&calendar).unwrap();
+                let bytes = postcard::to_vec(&calendar).unwrap();
                 let mut read: Calendar = postcard::from_bytes(&bytes).unwrap();
                 prop_assert_eq!(read.restore(Offset::new(end)), Ok(()));
                 prop_assert_eq!(&read, &calendar);

@@ -178,7 +178,7 @@ mod tests {
                     at.get() == 0 || !set.contains(&(*lane, Offset::new(at.get() - 1)))
                 });
                 prop_assert_eq!(runs.runs(), starts.count());
-                let bytes = postcard::to_allocvec(&runs).unwrap();
+                let bytes = postcard::to_vec(&runs).unwrap();
                 let mut read: Runs<u8> = postcard::from_bytes(&bytes).unwrap();
                 prop_assert_eq!(read.restore(Offset::new(40)), Ok(()));
                 prop_assert_eq!(&read, &runs);

@@ -63,7 +63,7 @@ impl RunBlock {
         if end != offsets.start {
             let run = (start.until(end), end.until(offsets.start));
             let packed = core::mem::take(&mut self.packed);
-            self.packed = postcard::to_extend(&run, packed).expect("a vector grows");
+            self.packed = postcard::serialize_with_flavor(&run, packed).expect("a vector grows");
             self.last.start = offsets.start;
         }
         self.last.end = offsets.end;

@@ -23,7 +23,7 @@ impl Ticket {
     /// Encodes the ticket for another node.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
-        postcard::to_allocvec(&self).expect("a vector grows")
+        postcard::to_vec(&self).expect("a vector grows")
     }
 
     /// `None` if the bytes are not from `to_bytes`.

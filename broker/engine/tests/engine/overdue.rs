@@ -357,7 +357,7 @@ fn a_corrected_clock_counts_at_once_in_queues_and_not_in_topics() {
 fn a_delayed_message_waits_from_its_due_time() {
     for ordering in [Ordering::None, Ordering::Key] {
         let mut machine = Machine::new(ordering);
-        let key = Some(OrderKey::of(b"k")).filter(|_| ordering == Ordering::Key);
+        let key = (ordering == Ordering::Key).then(|| OrderKey::of(b"k"));
         machine.publish(Mark { key, ..due(DAY) });
         assert_eq!(machine.waiting_since(), None);
         machine.pass(DAY + HOUR);

@@ -15,7 +15,7 @@ pub(crate) struct RefusalCounter(pub(crate) Refusals);
 
 /// Number of messages in each entry of a publish.
 #[derive(Debug)]
-pub(crate) struct Weights(SmallVec<[u32; 2]>);
+pub(crate) struct Weights(SmallVec<u32, 2>);
 
 impl RefusalCounter {
     fn add(&self, reason: &str, count: u64) {

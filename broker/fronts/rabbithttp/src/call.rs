@@ -242,7 +242,7 @@ fn credentials(head: &Parts) -> Result<(String, Vec<u8>), HttpFault> {
     };
     let parse = || {
         let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
-        let encoded = Some(encoded.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        let encoded = (scheme.eq_ignore_ascii_case("basic")).then(|| encoded.trim())?;
         let mut name = STANDARD.decode(encoded).ok()?;
         let password = name.split_off(name.iter().position(|byte| *byte == b':')? + 1);
         name.pop();

@@ -91,7 +91,7 @@ impl Buffered {
     /// Stops counting up to `bytes`.
     pub(crate) fn release(&self, bytes: u64) {
         let less = |held: u64| Some(held.saturating_sub(bytes));
-        let (Ok(before) | Err(before)) = self.bytes.fetch_update(Relaxed, Relaxed, less);
+        let (Ok(before) | Err(before)) = self.bytes.try_update(Relaxed, Relaxed, less);
         if before > ALLOWANCE_BYTES {
             let held = before.saturating_sub(bytes);
             self.buffer.shrink(held.saturating_sub(ALLOWANCE_BYTES));

@@ -6,7 +6,7 @@ mod presigned;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::request;
 use millrace_cluster::DayKey;

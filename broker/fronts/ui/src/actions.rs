@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt as _;
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::{Description, GroupName, QueueFacts, SummaryKind};
 use millrace_proto::v1;
 use millrace_proto::v1::summary::Stats;
@@ -100,7 +100,7 @@ pub(crate) async fn offered(visit: &Visit<'_>, address: &Address) -> Offered {
 }
 
 /// The buttons that change a declaration. The YAML to commit needs no right to declare.
-pub(crate) fn declaring(visit: &Visit<'_>, offered: &Offered, object: &v1::Summary) -> Markup {
+pub(crate) fn declaring(visit: &Visit<'_>, offered: &Offered, object: &v1::Summary) -> Html {
     let is_of_client = object.declared_by() == v1::DeclaredBy::Client;
     let action = |page: &'static str| Href::to(page).with("address", &object.address);
     let is_stored = matches!(&object.stats, Some(Stats::Topic(it)) if it.partitions > 0);
@@ -114,7 +114,7 @@ pub(crate) fn declaring(visit: &Visit<'_>, offered: &Offered, object: &v1::Summa
 }
 
 /// The buttons above a list. Rights depend on names, which are not known yet.
-pub(crate) fn creating(visit: &Visit<'_>, list: &str) -> Markup {
+pub(crate) fn creating(visit: &Visit<'_>, list: &str) -> Html {
     let kinds: &[&str] = match list {
         "queues" if visit.may_act => &["queue"],
         "topics" if visit.may_act => &["topic", "exchange"],
@@ -277,13 +277,7 @@ impl Target {
     }
 
     /// A page about the object. With a fault, it says that first, and has its status.
-    fn page(
-        &self,
-        visit: &Visit<'_>,
-        title: &str,
-        fault: Option<&Fault>,
-        content: Markup,
-    ) -> Reply {
+    fn page(&self, visit: &Visit<'_>, title: &str, fault: Option<&Fault>, content: Html) -> Reply {
         let content = html! {
             header {
                 div {
@@ -301,7 +295,7 @@ impl Target {
     }
 
     /// The page after an action.
-    fn done(&self, visit: &Visit<'_>, title: &str, text: Markup) -> Reply {
+    fn done(&self, visit: &Visit<'_>, title: &str, text: Html) -> Reply {
         let content = html! {
             section.why.ok role="status" { (text) }
             p { a.button href=(self.page) { "Back" } }
@@ -309,7 +303,7 @@ impl Target {
         self.page(visit, title, None, content)
     }
 
-    fn cancel(&self) -> Markup {
+    fn cancel(&self) -> Html {
         html! { a.button href=(self.page) { "Cancel" } }
     }
 
@@ -335,7 +329,7 @@ impl Target {
 }
 
 /// The hidden field by which a form acts only once.
-fn ticket(visit: &Visit<'_>) -> Result<Markup, Fault> {
+fn ticket(visit: &Visit<'_>) -> Result<Html, Fault> {
     let ticket = visit.cluster.form_ticket()?;
     Ok(html! { input type="hidden" name="ticket" value=(ticket); })
 }

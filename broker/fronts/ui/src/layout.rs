@@ -1,6 +1,6 @@
 //! The frame around every page: head, navigation and top bar. It asks the cluster nothing.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use millrace_cluster::Mode;
 use millrace_proto::v1;
 
@@ -30,7 +30,7 @@ pub(crate) struct Frame<'a> {
 }
 
 /// A page that does not refresh itself, such as a form. `content` brings its own `h1`.
-pub(crate) fn page(visit: &Visit<'_>, title: &str, content: Markup) -> Reply {
+pub(crate) fn page(visit: &Visit<'_>, title: &str, content: Html) -> Reply {
     let address = visit.query.address("address").ok();
     let namespace = address.as_ref().map(|it| it.namespace());
     let frame = Frame {
@@ -42,7 +42,7 @@ pub(crate) fn page(visit: &Visit<'_>, title: &str, content: Markup) -> Reply {
 }
 
 /// A page without navigation, for a caller that is not logged in.
-pub(crate) fn bare(title: &str, content: Markup) -> Reply {
+pub(crate) fn bare(title: &str, content: Html) -> Reply {
     Reply::html(html! {
         (DOCTYPE)
         html lang="en" { (head(title)) body.bare { main { (logo()) (content) } } }
@@ -50,7 +50,7 @@ pub(crate) fn bare(title: &str, content: Markup) -> Reply {
 }
 
 impl Frame<'_> {
-    pub(crate) fn around(&self, visit: &Visit<'_>, content: Markup) -> Reply {
+    pub(crate) fn around(&self, visit: &Visit<'_>, content: Html) -> Reply {
         Reply::html(html! {
             (DOCTYPE)
             html lang="en" {
@@ -69,7 +69,7 @@ impl Frame<'_> {
     }
 
     /// The banner of a restored cluster that is held.
-    fn hold(&self) -> Markup {
+    fn hold(&self) -> Html {
         let Some(all) = self.overview.filter(|it| it.held) else {
             return html! {};
         };
@@ -92,7 +92,7 @@ impl Frame<'_> {
         }
     }
 
-    fn navigation(&self, visit: &Visit<'_>) -> Markup {
+    fn navigation(&self, visit: &Visit<'_>) -> Html {
         let all = self.overview;
         let totals = all.and_then(|it| it.totals.as_ref());
         let is_whole = |it: &&v1::OverviewResponse| it.brokers_serving == it.brokers;
@@ -131,7 +131,7 @@ impl Frame<'_> {
         }
     }
 
-    fn bar(&self, visit: &Visit<'_>) -> Markup {
+    fn bar(&self, visit: &Visit<'_>) -> Html {
         let find = "Find a queue, topic or group";
         html! {
             header.bar {
@@ -157,7 +157,7 @@ impl Frame<'_> {
         }
     }
 
-    fn namespaces(&self) -> Markup {
+    fn namespaces(&self) -> Html {
         let page = match self.section {
             "" => "overview",
             section => section,
@@ -190,7 +190,7 @@ pub(crate) fn user_name(principal: &str) -> &str {
     (principal.strip_prefix("system:serviceaccount:")).unwrap_or(principal)
 }
 
-fn head(title: &str) -> Markup {
+fn head(title: &str) -> Html {
     html! {
         head {
             meta charset="utf-8";
@@ -203,7 +203,7 @@ fn head(title: &str) -> Markup {
     }
 }
 
-fn logo() -> Markup {
+fn logo() -> Html {
     html! {
         b.logo { svg width="24" height="26" aria-hidden="true" { path d=(WAVES) {} } "Millrace" }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use maud::Render;
+use maud::{Output, ToHtml};
 use millrace_types::Address;
 
 use crate::query::Query;
@@ -67,9 +67,9 @@ impl Display for Href {
     }
 }
 
-impl Render for Href {
-    fn render_to(&self, buffer: &mut String) {
-        self.to_string().render_to(buffer);
+impl ToHtml for Href {
+    fn append_html_to(&self, output: &mut Output) {
+        self.to_string().append_html_to(output);
     }
 }
 

@@ -31,7 +31,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
 use hyper::StatusCode;
-use maud::Markup;
+use maud::Html;
 use millrace_proto::v1;
 use millrace_types::Address;
 use tokio::time::timeout;
@@ -73,14 +73,14 @@ const SECTIONS: &[(&str, &str)] = &[
 /// A page without its frame.
 struct Page {
     title: String,
-    content: Markup,
+    content: Html,
     status: StatusCode,
     /// False if a refresh would repeat a long scan, or take away what the reader has looked for.
     is_live: bool,
 }
 
 impl Page {
-    fn live(title: impl Into<String>, content: Markup) -> Self {
+    fn live(title: impl Into<String>, content: Html) -> Self {
         Self {
             title: title.into(),
             content,

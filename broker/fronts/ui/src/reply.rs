@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_types::{ErrorCode, Refusal};
 
 use crate::layout;
@@ -52,7 +52,7 @@ impl Reply {
     }
 
     /// Status 200 with a whole document.
-    pub(crate) fn html(document: Markup) -> Self {
+    pub(crate) fn html(document: Html) -> Self {
         Self::new("text/html; charset=utf-8", document.into_string())
     }
 
@@ -104,7 +104,7 @@ impl Fault {
     }
 
     /// The content of the error page.
-    pub(crate) fn explained(&self) -> Markup {
+    pub(crate) fn explained(&self) -> Html {
         let is_outage = self.status.is_server_error();
         html! {
             header { div { small { "Error " (self.status.as_u16()) } h1 { (self.title()) } } }

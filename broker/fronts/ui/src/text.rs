@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use maud::Render;
+use maud::{Output, ToHtml};
 
 /// A user's text on one line.
 pub(crate) struct Plain<'a>(pub(crate) &'a str);
@@ -15,21 +15,21 @@ pub(crate) struct Lines<'a>(pub(crate) &'a str);
 /// A user's text, cut in the middle if it has more than so many characters.
 pub(crate) struct Short<'a>(pub(crate) &'a str, pub(crate) usize);
 
-impl Render for Plain<'_> {
-    fn render_to(&self, buffer: &mut String) {
-        visible(self.0, &[]).render_to(buffer);
+impl ToHtml for Plain<'_> {
+    fn append_html_to(&self, output: &mut Output) {
+        visible(self.0, &[]).append_html_to(output);
     }
 }
 
-impl Render for Lines<'_> {
-    fn render_to(&self, buffer: &mut String) {
-        visible(&self.0.replace("\r\n", "\n"), &['\n', '\t']).render_to(buffer);
+impl ToHtml for Lines<'_> {
+    fn append_html_to(&self, output: &mut Output) {
+        visible(&self.0.replace("\r\n", "\n"), &['\n', '\t']).append_html_to(output);
     }
 }
 
-impl Render for Short<'_> {
-    fn render_to(&self, buffer: &mut String) {
-        cut(&visible(self.0, &[]), self.1).render_to(buffer);
+impl ToHtml for Short<'_> {
+    fn append_html_to(&self, output: &mut Output) {
+        cut(&visible(self.0, &[]), self.1).append_html_to(output);
     }
 }
 
@@ -90,15 +90,24 @@ mod tests {
     fn markup_and_hidden_characters_are_shown_as_text() {
         let text = "<b a=\"&\">\u{202e}é\0\n";
         let shown = "&lt;b a=&quot;&amp;&quot;&gt;\\u{202e}é\\u{0}";
-        assert_eq!(Plain(text).render().0, format!("{shown}\\u{{a}}"));
-        assert_eq!(Short(text, 99).render().0, format!("{shown}\\u{{a}}"));
-        assert_eq!(Lines(text).render().0, format!("{shown}\n"));
+        assert_eq!(
+            Plain(text).to_html().into_string(),
+            format!("{shown}\\u{{a}}")
+        );
+        assert_eq!(
+            Short(text, 99).to_html().into_string(),
+            format!("{shown}\\u{{a}}")
+        );
+        assert_eq!(Lines(text).to_html().into_string(), format!("{shown}\n"));
     }
 
     #[test]
     fn a_long_text_is_cut_in_the_middle() {
-        assert_eq!(Short("größenwahn", 10).render().0, "größenwahn");
-        assert_eq!(Short("größenwahn", 6).render().0, "grö…hn");
-        assert_eq!(Short("<<<>>>", 3).render().0, "&lt;…&gt;");
+        assert_eq!(
+            Short("größenwahn", 10).to_html().into_string(),
+            "größenwahn"
+        );
+        assert_eq!(Short("größenwahn", 6).to_html().into_string(), "grö…hn");
+        assert_eq!(Short("<<<>>>", 3).to_html().into_string(), "&lt;…&gt;");
     }
 }

@@ -19,7 +19,6 @@ impl Broker {
     /// Takes messages that a node sent in one lane, in their order. Resolves when the workers have
     /// room for them; until then, the caller must read nothing more of that lane from that node. If
     /// the future is dropped early, some of the messages may have been taken.
-    #[must_use]
     pub fn received(
         &self,
         from: NodeId,
@@ -64,7 +63,6 @@ impl Broker {
     }
 
     /// Answers a call of another node.
-    #[must_use]
     pub fn answer(&self, from: NodeId, request: Bytes) -> BoxFuture<'static, Bytes> {
         dispatch::answer(Arc::clone(&self.running.services), from, request).boxed()
     }

@@ -62,7 +62,7 @@ struct Sent {
 }
 
 /// Each batch of a publish, as it was sent or refused.
-type SentBatches = SmallVec<[Result<Sent, Refusal>; 1]>;
+type SentBatches = SmallVec<Result<Sent, Refusal>, 1>;
 
 impl Broker {
     /// Publishes batches, each of which succeeds or fails on its own. They have been sent when this

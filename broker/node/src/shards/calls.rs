@@ -172,6 +172,6 @@ pub(crate) fn decode_answer<T: DeserializeOwned>(
 }
 
 fn with_version<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, Vec::from([VERSION]))
+    postcard::serialize_with_flavor(value, Vec::from([VERSION]))
         .expect("a vector grows and every collection knows its length")
 }

@@ -187,7 +187,7 @@ impl Consumer {
             attendee.settled(self.core.system_time());
         }
         let connection = Arc::clone(&self.connection);
-        let tags: SmallVec<[Bytes; 1]> = settlements.iter().map(|one| one.tag.clone()).collect();
+        let tags: SmallVec<Bytes, 1> = settlements.iter().map(|one| one.tag.clone()).collect();
         let only = Some((connection.shard, connection.queue));
         settle::start(&self.core, only, &settlements, move |results| {
             let mut refused = Vec::new();
@@ -318,7 +318,7 @@ impl ConsumerEvents {
 
     async fn read(&mut self, deliveries: Vec<Delivery>, bytes_max: u64) -> Vec<Delivered> {
         if self.reading.is_none() {
-            let offsets: SmallVec<[Offset; 2]> = deliveries.iter().map(|it| it.offset).collect();
+            let offsets: SmallVec<Offset, 2> = deliveries.iter().map(|it| it.offset).collect();
             let queue = self.connection.queue;
             if let Some(records) = self.bodies.each_resident(queue, &offsets, bytes_max) {
                 return self.spend_credit(deliveries, records);

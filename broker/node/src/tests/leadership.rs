@@ -144,7 +144,7 @@ impl Pair {
     fn connect(&self) {
         let pair = self.clone();
         self.host.spawn(Box::pin(async move {
-            for round in 0_u64.. {
+            for round in 0..=u64::MAX {
                 for message in pair.relay(round.is_multiple_of(20)) {
                     let lane = message.lane();
                     pair.broker.received(OTHER_NODE, lane, vec![message]).await;

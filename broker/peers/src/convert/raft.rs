@@ -208,7 +208,7 @@ fn vote_answer(stage: Stage, verdict: Verdict) -> proto::VoteAnswer {
 }
 
 fn point_to_wire(point: &Point) -> proto::SnapshotPoint {
-    let members = postcard::to_allocvec(&point.members).expect("members are plain data");
+    let members = postcard::to_vec(&point.members).expect("members are plain data");
     proto::SnapshotPoint {
         mark: Some(mark_to_wire(point.mark)),
         members: members.into(),

@@ -12,7 +12,6 @@ use millrace_replica::{
 use millrace_types::{LogIndex, NodeId, ReplicaId, ShardId, Term};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use prost::Message as _;
 
 use super::*;
 use crate::error::Reason;

@@ -166,7 +166,7 @@ impl Restorer {
             bytes_done: progress.bytes_done(),
             bytes: progress.bytes(),
             bucket_is_empty: attempt.bucket_is_empty,
-            failure: Some(attempt.failure).filter(|_| has_failed),
+            failure: has_failed.then_some(attempt.failure),
         }
     }
 

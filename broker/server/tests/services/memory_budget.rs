@@ -4,7 +4,7 @@
 use std::time::SystemTime;
 
 use futures::future::join_all;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use millrace_proto::v1;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use serde_json::json;

@@ -49,16 +49,16 @@ async fn send(
     publisher: &mut PublisherClient<Channel>,
     token: &str,
     request: v1::PublishRequest,
-) -> Result<(), v1::Error> {
+) -> Result<(), Box<v1::Error>> {
     let answer = within(publisher.publish(by(token, request))).await;
     match answer.unwrap().into_inner().results.remove(0).outcome {
         Some(v1::publish_result::Outcome::Acknowledged(_)) => Ok(()),
-        Some(v1::publish_result::Outcome::Refused(error)) => Err(error),
+        Some(v1::publish_result::Outcome::Refused(error)) => Err(error.into()),
         None => panic!("a result says nothing"),
     }
 }
 
-async fn publish(node: &Node, address: &str, payload: &str) -> Result<(), v1::Error> {
+async fn publish(node: &Node, address: &str, payload: &str) -> Result<(), Box<v1::Error>> {
     let request = publish_request(address, vec![message(payload)]);
     send(&mut node.publisher().await, "", request).await
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::SystemTime;
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use millrace_proto::v1;
 use millrace_proto::v1::access_client::AccessClient;
 use serde_json::{Value, json};

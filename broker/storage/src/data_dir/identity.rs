@@ -132,7 +132,7 @@ pub(super) fn write(disk: &dyn Disk, path: &Path, identity: &Identity) -> Result
 }
 
 fn encode(identity: &Identity) -> Bytes {
-    let payload = postcard::to_allocvec(identity).expect("plain data of bounded size encodes");
+    let payload = postcard::to_vec(identity).expect("plain data of bounded size encodes");
     payload.into()
 }
 

@@ -90,7 +90,7 @@ pub(super) fn read_one<T: DeserializeOwned>(
 }
 
 pub(super) fn encode(content: &impl Serialize) -> Vec<Bytes> {
-    let payload = postcard::to_allocvec(content).expect("plain data of bounded size encodes");
+    let payload = postcard::to_vec(content).expect("plain data of bounded size encodes");
     vec![Bytes::from(payload)]
 }
 

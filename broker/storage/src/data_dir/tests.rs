@@ -61,7 +61,7 @@ fn a_crash_while_minting_is_a_first_start_again() {
             Operation::SyncDir,
         ];
         disk.fail(operations[in_memory(seed % 4)], Fault::Broken, 0, "data");
-        let failed = DataDir::open_alone(Arc::new(disk.clone()), &data_path(), OURS, random());
+        let failed = DataDir::open_alone(Arc::new(disk), &data_path(), OURS, random());
         assert!(matches!(failed, Err(OpenError::Io { .. })));
         memory.crash(Crash::Random(seed));
         open(&memory, OURS).unwrap();

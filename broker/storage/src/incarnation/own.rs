@@ -236,7 +236,7 @@ impl OwnIncarnation {
 }
 
 fn fill(file: &dyn DiskFile, path: &Path, record: &Record) -> Result<(), DiskFailure> {
-    let payload = postcard::to_allocvec(record).expect("a record has no content that fails");
+    let payload = postcard::to_vec(record).expect("a record has no content that fails");
     let payload = Bytes::from(payload);
     let header = envelope::header(INCARNATION, std::slice::from_ref(&payload));
     let slices = [IoSlice::new(&header), IoSlice::new(&payload)];

@@ -180,8 +180,7 @@ impl PeerIncarnations {
         if std::mem::replace(&mut self.is_saved, true) {
             return None;
         }
-        let payload =
-            postcard::to_allocvec(&self.known).expect("plain data of bounded size encodes");
+        let payload = postcard::to_vec(&self.known).expect("plain data of bounded size encodes");
         Some(Draft {
             disk: Arc::clone(&self.disk),
             path: self.path.clone(),

@@ -129,7 +129,7 @@ impl Difference {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let payload = postcard::to_allocvec(self).expect("plain data in memory encodes");
+        let payload = postcard::to_vec(self).expect("plain data in memory encodes");
         let payload = [Bytes::from(payload)];
         let header = envelope::header(DIFFERENCE, &payload);
         [&header[..], &payload[0][..]].concat().into()

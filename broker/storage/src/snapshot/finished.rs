@@ -30,7 +30,7 @@ pub(crate) struct FinishedSegment {
 
 impl FinishedSegment {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut bytes = postcard::to_allocvec(self).expect("plain data in memory encodes");
+        let mut bytes = postcard::to_vec(self).expect("plain data in memory encodes");
         let length = u32::try_from(bytes.len()).expect("a segment is bounded");
         let crc = crc32c::crc32c_append(SEED, &bytes);
         bytes.put_u32_le(length);

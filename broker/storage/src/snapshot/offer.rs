@@ -83,7 +83,7 @@ impl Store {
             }
         }
         offered.sort_unstable_by_key(|runs| (runs.log, runs.first));
-        let encoded = postcard::to_allocvec(&offered).expect("plain data in memory encodes");
+        let encoded = postcard::to_vec(&offered).expect("plain data in memory encodes");
         Ok(Offer {
             encoded: encoded.into(),
             runs: all,

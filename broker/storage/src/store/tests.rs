@@ -297,7 +297,7 @@ fn any_other_failure_stops_the_checkpointer() {
     ];
     for (operation, fault) in broken.into_iter().chain(full) {
         let memory = MemoryDisk::new();
-        let disk = FaultyDisk::new(Arc::new(memory.clone()));
+        let disk = FaultyDisk::new(Arc::new(memory));
         let dir = open_dir(&disk);
         let store = Store::open(&dir, SHARD, None).unwrap();
         let (sender, failures) = mpsc::channel();

@@ -323,10 +323,7 @@ impl Sink {
         let Some((header, _)) = payload.split_at_checked(HEADER_BYTES) else {
             return;
         };
-        let mut fields = header.chunks_exact(8).map(|field| {
-            let field = field.try_into().expect("it has eight bytes");
-            u64::from_le_bytes(field)
-        });
+        let mut fields = header.as_chunks().0.iter().copied().map(u64::from_le_bytes);
         let mut field = || fields.next().expect("the header has four of them");
         let (run, producer, number, intended) = (field(), field(), field(), field());
         let producer = usize::try_from(producer).ok();

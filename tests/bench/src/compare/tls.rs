@@ -46,7 +46,10 @@ impl Certificate {
 pub(super) async fn connect(socket: TcpStream, file: &Path) -> Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(file)?)?;
-    let config = ClientConfig::builder().with_root_certificates(roots);
+    let provider = tokio_rustls::rustls::crypto::aws_lc_rs::default_provider();
+    let config = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
     let connector = TlsConnector::from(std::sync::Arc::new(config.with_no_client_auth()));
     let name = ServerName::try_from(HOST)?;
     Ok(connector.connect(name, socket).await?)

@@ -8,12 +8,13 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 
 use super::{Faults, Operation};
@@ -239,21 +240,12 @@ impl Filesystem for Passthrough {
         &self,
         _: &Request,
         inode: INodeNo,
-        _mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        bytes: Option<u64>,
-        _accessed: Option<TimeOrNow>,
-        _modified: Option<TimeOrNow>,
-        _changed: Option<SystemTime>,
+        changes: SetAttr,
         _file: Option<FileHandle>,
-        _created: Option<SystemTime>,
-        _noted: Option<SystemTime>,
-        _backed_up: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _kills_suid: bool,
         reply: ReplyAttr,
     ) {
-        answer!(reply, self.resize(inode, bytes), found => reply.attr(&TTL, &found));
+        answer!(reply, self.resize(inode, changes.size), found => reply.attr(&TTL, &found));
     }
 
     fn mkdir(
@@ -261,8 +253,10 @@ impl Filesystem for Passthrough {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
-        _umask: u32,
+        _mode: Mode,
+        _umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let made = self.make_directory(parent, name);
@@ -285,6 +279,7 @@ impl Filesystem for Passthrough {
         parent_to: INodeNo,
         name_to: &OsStr,
         _flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let moved = self.child(parent, name).and_then(|from| {
@@ -299,9 +294,12 @@ impl Filesystem for Passthrough {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
-        _umask: u32,
-        _flags: i32,
+        _mode: Mode,
+        _umask: Mode,
+        _: OpenFlags,
+        _kills_suid: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let made = self.child(parent, name).and_then(|path| {
@@ -317,7 +315,7 @@ impl Filesystem for Passthrough {
             reply.created(&TTL, &found, Generation(0), file, FopenFlags::FOPEN_DIRECT_IO));
     }
 
-    fn open(&self, _: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, inode: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         // Only the access mode matters, and whether it is read-only.
         let write = flags.0 & 0b11 != 0;
         let opened = self.path(inode).and_then(|path| {

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -141,17 +141,18 @@ fn signature(password: &str, form: &str) -> Result<String> {
         .strftime("%Y%m%dT%H%M%SZ")
         .to_string();
     let scope = format!("{}/eu-west-1/sqs/aws4_request", &time[..8]);
-    let body = Sha256::digest(form);
+    let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
+    let body = hex(&Sha256::digest(form));
     let request =
-        format!("POST\n/\n\nhost:{CLUSTER}\nx-amz-date:{time}\n\nhost;x-amz-date\n{body:x}");
-    let request = Sha256::digest(request);
-    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request:x}");
+        format!("POST\n/\n\nhost:{CLUSTER}\nx-amz-date:{time}\n\nhost;x-amz-date\n{body}");
+    let request = hex(&Sha256::digest(request));
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request}");
     let mut key = format!("AWS4{password}").into_bytes();
     for part in scope.split('/').chain([text.as_str()]) {
         let mac = Hmac::<Sha256>::new_from_slice(&key).map_err(anyhow::Error::msg)?;
         key = mac.chain_update(part).finalize().into_bytes().to_vec();
     }
-    let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex(&key);
     Ok(format!(
         "x-amz-date: {time}\r\nauthorization: AWS4-HMAC-SHA256 \
          Credential={SHOP}.{PARTNER}/{scope}, SignedHeaders=host;x-amz-date, Signature={digits}\r\n"

@@ -83,7 +83,7 @@ impl Reservation {
     /// Releases up to `less` bytes.
     pub fn subtract(&self, less: u64) {
         let rest = |bytes: u64| Some(bytes.saturating_sub(less));
-        let (Ok(before) | Err(before)) = self.bytes.fetch_update(Relaxed, Relaxed, rest);
+        let (Ok(before) | Err(before)) = self.bytes.try_update(Relaxed, Relaxed, rest);
         self.account.give_back(self.share, before.min(less));
     }
 

@@ -77,7 +77,7 @@ impl From<FirstPlaced> for Placed {
 }
 
 /// Reads a state and returns the bytes after it.
-pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenCatalogue, &[u8])> {
+pub(super) fn frozen(bytes: &[u8]) -> crate::codec::Read<'_, FrozenCatalogue> {
     let (old, left) = postcard::take_from_bytes::<CatalogueV1>(bytes)?;
     let now = FrozenCatalogue {
         applied: old.applied,

@@ -26,7 +26,7 @@ struct ShardV1 {
 }
 
 /// Reads a state and returns the bytes after it.
-pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
+pub(super) fn frozen(bytes: &[u8]) -> crate::codec::Read<'_, FrozenShard> {
     let (old, left) = postcard::take_from_bytes::<ShardV1>(bytes)?;
     let now = FrozenShard {
         id: old.id,

@@ -128,7 +128,7 @@ fn a_disconnect_for_a_restart_and_its_awaited_session_stay_what_they_are() {
 #[test]
 fn an_outcome_reaches_another_node() {
     let outcome = Fleet::new().apply(commands().remove(0));
-    let bytes = postcard::to_allocvec(&outcome).unwrap();
+    let bytes = postcard::to_vec(&outcome).unwrap();
     assert_eq!(postcard::from_bytes(&bytes), Ok(outcome));
 }
 

@@ -168,7 +168,7 @@ pub(crate) fn ack_timeout(
 
 /// The flags and arguments with which a client has declared the queue.
 pub(crate) fn kept_arguments(queue: &QueueDeclaration) -> Option<Table> {
-    let encoded = Some(queue.spec.client_arguments.clone()).filter(|_| queue.by_client)?;
+    let encoded = (queue.by_client).then(|| queue.spec.client_arguments.clone())?;
     Table::decode(&mut Fields(encoded)).ok()
 }
 

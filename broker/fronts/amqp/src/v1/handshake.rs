@@ -175,7 +175,7 @@ pub(super) async fn open(
     let mut client_id = None;
     if is_sole {
         // A user can name any namespace, and must not take the ids of others there.
-        let user = Some(&terms.user).filter(|_| cluster.access().mode() == Mode::Enforce);
+        let user = (cluster.access().mode() == Mode::Enforce).then_some(&terms.user);
         let key = format!(
             "{}/{id_hash}/{}",
             terms.namespace,

@@ -69,7 +69,7 @@ impl Subscriber<'_> {
         let exchange = resource.map_or(self.exchange, |it| &it.address);
         let found = client.cluster.exchange(&client.caller(), exchange).await;
         found.map_err(|refusal| client.refused(exchange, &refusal))?;
-        let owner = Some(container.id.as_str()).filter(|_| !has(&self.source.capabilities, GLOBAL));
+        let owner = (!has(&self.source.capabilities, GLOBAL)).then_some(container.id.as_str());
         let queue = client.queue(&match self.lifetime() {
             Lifetime::Link => random_name(TEMPORARY_PREFIX)?,
             Lifetime::Consumers => queue_name("jms-shared", owner, self.name),
@@ -222,7 +222,7 @@ pub(super) async fn stored(
     let is_global = has(&asked.desired_capabilities, GLOBAL);
     let name = queue_name(
         "jms",
-        Some(container.id.as_str()).filter(|_| !is_global),
+        (!is_global).then_some(container.id.as_str()),
         &asked.name,
     );
     let queue = container.client.find_queue(&name).await?;

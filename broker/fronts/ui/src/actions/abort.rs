@@ -1,7 +1,7 @@
 //! Aborts an open transaction. The link names when it began, so a later one of the id is spared.
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::transactional_id;
 use millrace_proto::v1;
 use millrace_proto::v1::transaction_summary::State;
@@ -17,7 +17,7 @@ use crate::visit::Visit;
 const ENDED: &str = "The transaction has ended, or you may not see it. Nothing was aborted.";
 
 /// The button in the list, if the visitor manages the id or a topic that it holds up.
-pub(crate) async fn link(visit: &Visit<'_>, open: &v1::TransactionSummary) -> Option<Markup> {
+pub(crate) async fn link(visit: &Visit<'_>, open: &v1::TransactionSummary) -> Option<Html> {
     if !visit.may_act || open.state() != State::Open {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Binds a queue, topic or exchange to a source. If YAML owns the target, shows that YAML with the
 //! binding instead. The query names either end: a queue is the target, and a topic the source.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::topology;
 use millrace_proto::v1;
 use millrace_proto::v1::binding::{Match, Start};
@@ -106,7 +106,7 @@ fn page(
     visit: &Visit<'_>,
     form: &Query,
     fault: Option<&Fault>,
-    yaml: Markup,
+    yaml: Html,
 ) -> Result<Reply, Fault> {
     let own = visit.query.address("address")?;
     let (target, ticket) = (Target::of(&own), ticket(visit)?);

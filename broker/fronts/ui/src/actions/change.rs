@@ -1,6 +1,6 @@
 //! Changes the settings of a client's topic. For one that YAML owns, shows the YAML to commit.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Refusal;
@@ -65,7 +65,7 @@ async fn topic(visit: &Visit<'_>) -> Result<(Declared, v1::TopicSpec), Fault> {
     }
 }
 
-fn edit(spec: &mut v1::TopicSpec, form: &Query) -> (Markup, Result<(), Fault>) {
+fn edit(spec: &mut v1::TopicSpec, form: &Query) -> (Html, Result<(), Fault>) {
     let mut editor = Editor::new(form);
     editor.field("partitions", "Partitions", Limit(&mut spec.partitions));
     let partitioner = Choice(&mut spec.partitioner, &PARTITIONERS);
@@ -114,8 +114,8 @@ fn edit(spec: &mut v1::TopicSpec, form: &Query) -> (Markup, Result<(), Fault>) {
 fn page(
     visit: &Visit<'_>,
     object: &Declared,
-    fields: &Markup,
-    outcome: Result<Markup, Fault>,
+    fields: &Html,
+    outcome: Result<Html, Fault>,
 ) -> Result<Reply, Fault> {
     let (target, ticket) = (Target::of(&object.address), ticket(visit)?);
     let content = html! {

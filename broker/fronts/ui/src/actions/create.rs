@@ -4,7 +4,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::topology;
 use millrace_front::Span;
 use millrace_proto::v1;
@@ -141,7 +141,7 @@ fn page(
     visit: &Visit<'_>,
     form: &Query,
     fault: Option<&Fault>,
-    resource: Markup,
+    resource: Html,
 ) -> Result<Reply, Fault> {
     let (kind, namespace, ticket) = (kind(visit)?, visit.query.text("ns"), ticket(visit)?);
     let (list, name) = match kind {

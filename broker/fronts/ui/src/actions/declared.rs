@@ -1,7 +1,7 @@
 //! The declaration of a queue or topic, for the actions that change it or show its YAML.
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::ExchangeOwner;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
@@ -62,7 +62,7 @@ impl Declared {
     }
 
     /// The YAML after a change of `bindings`.
-    pub(super) fn rebound(&self) -> Result<Markup, Fault> {
+    pub(super) fn rebound(&self) -> Result<Html, Fault> {
         let advice = format!(
             "{} declares it, so nothing was changed. Change spec.bindings there like this, and \
              keep its metadata and clusterRef.",
@@ -77,7 +77,7 @@ pub(super) fn yaml(
     spec: &Spec,
     title: &str,
     advice: &str,
-) -> Result<Markup, Fault> {
+) -> Result<Html, Fault> {
     let text = millrace_front::resource_yaml(address, spec, &[]);
     let text = text.map_err(|it| Fault::new(StatusCode::INTERNAL_SERVER_ERROR, it.to_string()))?;
     Ok(html! {
@@ -114,7 +114,7 @@ pub(super) fn typed(
 }
 
 /// A text field with what the person has typed. It is required unless it has a `default`.
-pub(super) fn input(form: &Query, name: &str, label: &str, default: Option<&str>) -> Markup {
+pub(super) fn input(form: &Query, name: &str, label: &str, default: Option<&str>) -> Html {
     html! {
         label {
             (label)
@@ -125,7 +125,7 @@ pub(super) fn input(form: &Query, name: &str, label: &str, default: Option<&str>
 }
 
 /// A choice among values with their labels.
-pub(super) fn choice(form: &Query, name: &str, label: &str, options: &[(&str, &str)]) -> Markup {
+pub(super) fn choice(form: &Query, name: &str, label: &str, options: &[(&str, &str)]) -> Html {
     html! {
         label for=(name) { (label) }
         select id=(name) name=(name) {

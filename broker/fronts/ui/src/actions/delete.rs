@@ -1,6 +1,6 @@
 //! Deletes a queue, topic or exchange of clients. For one that YAML owns, shows what to remove.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::{Deletion, ExchangeDeletion};
 use millrace_proto::v1;
 use millrace_proto::v1::summary::Stats;
@@ -115,7 +115,7 @@ async fn page(visit: &Visit<'_>, object: &Declared, fault: Option<Fault>) -> Res
     Ok(target.page(visit, title, fault.as_ref(), content))
 }
 
-fn removal(object: &Declared, owner: &str) -> Result<Markup, Fault> {
+fn removal(object: &Declared, owner: &str) -> Result<Html, Fault> {
     let policy = match &object.spec {
         Spec::Queue(spec) => spec.deletion_policy(),
         Spec::Topic(spec) => spec.deletion_policy(),

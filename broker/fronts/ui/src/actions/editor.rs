@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_front::{Size, Span, span_text};
 
 use crate::query::Query;
@@ -15,7 +15,7 @@ const FLAGS: [(i32, &str); 2] = [(0, "No"), (1, "Yes")];
 
 pub(super) struct Editor<'a> {
     typed: &'a Query,
-    fields: Vec<Markup>,
+    fields: Vec<Html>,
     fault: Option<Fault>,
     /// Why the next fields are only shown.
     pub(super) lock: Option<&'static str>,
@@ -77,7 +77,7 @@ impl<'a> Editor<'a> {
     }
 
     /// The fields since the last call.
-    pub(super) fn group(&mut self) -> Markup {
+    pub(super) fn group(&mut self) -> Html {
         let fields = std::mem::take(&mut self.fields);
         html! { div.settings { @for field in &fields { (field) } } }
     }

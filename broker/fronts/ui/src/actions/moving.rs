@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::peeked_message::State;
 use millrace_types::{Address, Offset};
@@ -145,7 +145,7 @@ async fn page(visit: &Visit<'_>, form: &Query, fault: Option<Fault>) -> Result<R
     Ok(target.page(visit, "Move messages", fault.as_ref(), content))
 }
 
-fn fields(form: &Query, is_task: bool, delayed: u64) -> Markup {
+fn fields(form: &Query, is_task: bool, delayed: u64) -> Html {
     html! {
         div.fields {
             (input(form, "to", "To the queue: a name, or queue/NAMESPACE/NAME", None))

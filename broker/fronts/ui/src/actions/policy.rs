@@ -2,7 +2,7 @@
 //! for stays as it is.
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::queue_policy::Target as AppliesTo;
 use millrace_proto::v1::queue_rules::Overflow;
@@ -141,7 +141,7 @@ async fn opened(visit: &Visit<'_>) -> Result<v1::QueuePolicy, Fault> {
     }
 }
 
-fn edit(policy: &mut v1::QueuePolicy, form: &Query) -> (Markup, Result<(), Fault>) {
+fn edit(policy: &mut v1::QueuePolicy, form: &Query) -> (Html, Result<(), Fault>) {
     let mut editor = Editor::new(form);
     if policy.name.is_empty() {
         editor.field("namespace", "Namespace", Text(&mut policy.namespace));
@@ -253,7 +253,7 @@ fn fates(editor: &mut Editor<'_>, it: &mut v1::PolicySettings) {
     });
 }
 
-fn forecast(outcome: &v1::PolicyOutcome, button: &Markup) -> Markup {
+fn forecast(outcome: &v1::PolicyOutcome, button: &Html) -> Html {
     let total = outcome.total.clone().unwrap_or_default();
     let row = |name: &str, it: &v1::PolicyImpact| {
         let counts = [
@@ -291,16 +291,12 @@ fn forecast(outcome: &v1::PolicyOutcome, button: &Markup) -> Markup {
     }
 }
 
-fn skipped(outcome: &v1::PolicyOutcome) -> Markup {
+fn skipped(outcome: &v1::PolicyOutcome) -> Html {
     html! { @for what in &outcome.skipped { p { "The policy " (Plain(what)) "." } } }
 }
 
 /// `outcome` is the dry run, which stands above the form.
-fn page(
-    visit: &Visit<'_>,
-    fields: &Markup,
-    outcome: Result<Markup, Fault>,
-) -> Result<Reply, Fault> {
+fn page(visit: &Visit<'_>, fields: &Html, outcome: Result<Html, Fault>) -> Result<Reply, Fault> {
     let (name, ticket) = (visit.query.text("name"), ticket(visit)?);
     let target = target(visit.query.text("ns"), name);
     let action = Href::to("policy").keeping(&visit.query);

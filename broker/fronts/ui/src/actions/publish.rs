@@ -4,7 +4,7 @@
 mod draft;
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::{Acknowledge, Acknowledged, Entries, Partitioning, Publish, Taken};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
@@ -207,7 +207,7 @@ async fn page(
     Ok(target.page(visit, title, fault.as_ref(), content))
 }
 
-async fn removal(visit: &Visit<'_>, original: &Original) -> Markup {
+async fn removal(visit: &Visit<'_>, original: &Original) -> Html {
     let may_remove = offered(visit, &original.address).await.purge;
     html! {
         @if may_remove && !original.is_removable {

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::{GroupName, Position};
 use millrace_proto::v1;
 use millrace_types::{Offset, Wall};
@@ -87,7 +87,7 @@ fn position(query: &Query) -> Result<Position, Fault> {
     }
 }
 
-fn choice(query: &Query, topics: &[String]) -> Markup {
+fn choice(query: &Query, topics: &[String]) -> Html {
     let (topic, to) = (query.text("topic"), query.text("to"));
     html! {
         section {
@@ -128,7 +128,7 @@ fn choice(query: &Query, topics: &[String]) -> Markup {
     }
 }
 
-async fn dry_run(visit: &Visit<'_>, group: &GroupName, target: &Target) -> Result<Markup, Fault> {
+async fn dry_run(visit: &Visit<'_>, group: &GroupName, target: &Target) -> Result<Html, Fault> {
     let request = v1::ResetGroupRequest {
         namespace: group.namespace().to_owned(),
         name: group.name().to_owned(),
@@ -167,7 +167,7 @@ async fn dry_run(visit: &Visit<'_>, group: &GroupName, target: &Target) -> Resul
     })
 }
 
-fn table(cursors: &[v1::CursorReset]) -> Markup {
+fn table(cursors: &[v1::CursorReset]) -> Html {
     let effect = |cursor: &v1::CursorReset| match (cursor.before, cursor.after) {
         (None, _) => "Begins here".to_owned(),
         (Some(before), after) if before > after => format!("Back by {}", count(before - after)),

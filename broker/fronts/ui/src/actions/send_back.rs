@@ -3,7 +3,7 @@
 
 pub(super) mod progress;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::death::Reason;
 use millrace_proto::v1::redrive::State;
@@ -140,7 +140,7 @@ fn cause(query: &Query) -> Result<Option<v1::Cause>, Fault> {
     }))
 }
 
-fn table(causes: &[v1::CauseCount], unlisted: u64) -> Markup {
+fn table(causes: &[v1::CauseCount], unlisted: u64) -> Html {
     let rows = causes.iter();
     let rows = rows.filter_map(|it| Some((it.cause.as_ref()?, it.letters)));
     html! {

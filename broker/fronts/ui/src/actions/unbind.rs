@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_types::Address;
 use prost::Message as _;
@@ -18,7 +18,7 @@ use crate::text::Plain;
 use crate::visit::Visit;
 
 /// The link in a table of bindings.
-pub(crate) fn link(destination: &str, binding: &v1::Binding) -> Markup {
+pub(crate) fn link(destination: &str, binding: &v1::Binding) -> Html {
     let href = Href::to("unbind").with("address", destination);
     let href = href.with("source", &binding.topic).with("id", id(binding));
     html! { a.button href=(href) { "Unbind…" } }

@@ -1,7 +1,7 @@
 //! The page "Who am I": the identity of a visitor, the claims that it has come from, and the
 //! permissions that follow.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::{Mode, Principal};
 
 use super::{NOT_LOGGED_IN, Visitor};
@@ -66,7 +66,7 @@ pub(crate) async fn page(visitor: &Visitor, visit: &Visit<'_>) -> Reply {
     layout::page(visit, TITLE, content)
 }
 
-fn identity(principal: &Principal) -> Markup {
+fn identity(principal: &Principal) -> Html {
     let groups = &principal.subject.groups;
     let is_partial = principal
         .oidc
@@ -97,7 +97,7 @@ fn identity(principal: &Principal) -> Markup {
     }
 }
 
-fn rights(visit: &Visit<'_>, principal: &Principal) -> Markup {
+fn rights(visit: &Visit<'_>, principal: &Principal) -> Html {
     let access = visit.cluster.access();
     let rights = access.file_rights(principal);
     html! {
@@ -122,7 +122,7 @@ fn rights(visit: &Visit<'_>, principal: &Principal) -> Markup {
 }
 
 /// Only the API server knows the RoleBindings, so it is asked about one namespace at a time.
-async fn decisions(visit: &Visit<'_>, principal: &Principal) -> Markup {
+async fn decisions(visit: &Visit<'_>, principal: &Principal) -> Html {
     let typed = visit.query.get("ns").filter(|it| !it.is_empty());
     let namespace = typed.or(principal.namespace()).unwrap_or("default");
     let decided = visit.cluster.own_permissions(&visit.caller, namespace);
@@ -153,7 +153,7 @@ async fn decisions(visit: &Visit<'_>, principal: &Principal) -> Markup {
     }
 }
 
-fn answer(granted: Option<bool>) -> Markup {
+fn answer(granted: Option<bool>) -> Html {
     match granted {
         Some(true) => html! { span.is.ok { "Yes" } },
         Some(false) => html! { span.is.dim { "No" } },

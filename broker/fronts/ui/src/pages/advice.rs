@@ -1,6 +1,6 @@
 //! Says why an object has its verdict, and what to do first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 use millrace_types::{ErrorCode, Refusal};
@@ -13,7 +13,7 @@ use crate::reply::Fault;
 use crate::text::{Lines, Plain};
 
 /// The box below an object's name.
-pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
+pub(super) fn why(activity: Option<&v1::Activity>) -> Html {
     let kind = kind(activity);
     let verdict = activity.and_then(|it| it.verdict.as_ref());
     let departure = activity.and_then(|it| it.last_departure.as_ref());
@@ -44,7 +44,7 @@ pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
 }
 
 /// The YAML that declares drops as intended, unless it is empty.
-pub(super) fn drop_policy(yaml: &str) -> Markup {
+pub(super) fn drop_policy(yaml: &str) -> Html {
     html! {
         @if !yaml.is_empty() {
             details { summary { "If that is intended" } pre tabindex="0" { (Lines(yaml)) } }
@@ -61,7 +61,7 @@ pub(super) const fn lacks_leader(refusal: &Refusal) -> bool {
 }
 
 /// The box for an object whose shard does not answer.
-pub(super) fn unanswered(fault: &Fault) -> Markup {
+pub(super) fn unanswered(fault: &Fault) -> Html {
     html! {
         section id="why" class="why bad" {
             h2.is { (Kind::NoLeader.words()) }
@@ -74,7 +74,7 @@ pub(super) fn unanswered(fault: &Fault) -> Markup {
 }
 
 /// The page of a topic or group of which only the name is known.
-pub(super) fn page_without_leader(name: &str, head: Markup, fault: &Fault) -> Page {
+pub(super) fn page_without_leader(name: &str, head: Html, fault: &Fault) -> Page {
     Page {
         status: fault.status,
         ..Page::live(name, html! { (head) (unanswered(fault)) })

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::parts::{Tone, aside, card, state, table};
@@ -63,7 +63,7 @@ pub(super) fn summary(status: &v1::BackupStatus) -> String {
 }
 
 /// Nothing if no backup was ever ordered, or the caller may not see them.
-pub(super) fn backup_card(status: Option<&v1::BackupStatus>) -> Markup {
+pub(super) fn backup_card(status: Option<&v1::BackupStatus>) -> Html {
     let Some(status) = status.filter(|it| !it.series.is_empty()) else {
         return html! {};
     };

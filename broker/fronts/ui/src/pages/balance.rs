@@ -1,6 +1,6 @@
 //! The card of the overview that says where the messages of namespaces are.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::parts::{Tone, aside, card, nothing, state, table};
@@ -9,7 +9,7 @@ use crate::links::Href;
 use crate::text::Plain;
 
 /// The whole balance of a single namespace, or a row for each of several.
-pub(super) fn balance_card(balances: &[v1::NamespaceBalance]) -> Markup {
+pub(super) fn balance_card(balances: &[v1::NamespaceBalance]) -> Html {
     let Some(first) = balances.first() else {
         return html! {};
     };
@@ -23,7 +23,7 @@ pub(super) fn balance_card(balances: &[v1::NamespaceBalance]) -> Markup {
     card("balance", "Where the messages are", remark, body)
 }
 
-fn sums(balances: &[v1::NamespaceBalance]) -> Markup {
+fn sums(balances: &[v1::NamespaceBalance]) -> Html {
     let rows = html! {
         @for one in balances {
             @let href = Href::to("overview").with("ns", &one.namespace).at("balance");
@@ -45,7 +45,7 @@ fn sums(balances: &[v1::NamespaceBalance]) -> Markup {
     table(&columns, rows)
 }
 
-fn whole(balance: &v1::NamespaceBalance) -> Markup {
+fn whole(balance: &v1::NamespaceBalance) -> Html {
     let times = |it: &v1::BalanceItem| {
         html! { @for at in [it.first, it.last] { td { (at.map(moment).unwrap_or_default()) } } }
     };

@@ -1,6 +1,6 @@
 //! The brokers and their shards. The page works without a majority.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::broker_state::Figures;
 
@@ -48,7 +48,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
 }
 
 /// The table of the overview.
-pub(super) fn brief(brokers: &[v1::BrokerState]) -> Markup {
+pub(super) fn brief(brokers: &[v1::BrokerState]) -> Html {
     let rows = html! { @for broker in brokers { tr { (common_cells(broker)) } } };
     table(&COLUMNS, rows)
 }
@@ -71,7 +71,7 @@ fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-fn common_cells(broker: &v1::BrokerState) -> Markup {
+fn common_cells(broker: &v1::BrokerState) -> Html {
     let figures = broker.figures.as_ref();
     let sync = figures.map(|it| match it.sync_p99 {
         Some(time) => {
@@ -97,7 +97,7 @@ fn common_cells(broker: &v1::BrokerState) -> Markup {
     }
 }
 
-fn disk(figures: Option<&Figures>) -> Markup {
+fn disk(figures: Option<&Figures>) -> Html {
     let Some(figures) = figures.filter(|it| it.disk_size_bytes > 0) else {
         return known(None);
     };
@@ -113,7 +113,7 @@ fn disk(figures: Option<&Figures>) -> Markup {
     }
 }
 
-fn shards(all: &v1::BrokersResponse) -> Markup {
+fn shards(all: &v1::BrokersResponse) -> Html {
     let find = |id: &str| all.brokers.iter().find(|it| it.id == id);
     let name = |id: &str| name_of(id, &all.brokers).to_owned();
     let answers = |id: &str| find(id).is_some_and(|it| it.figures.is_some());

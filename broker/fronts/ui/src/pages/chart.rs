@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::parts::{Tone, card, nothing};
@@ -68,7 +68,7 @@ impl Scale {
 }
 
 /// A small line without axes, over at least `minutes`.
-pub(super) fn spark(values: &[f32], minutes: usize, tone: Tone) -> Markup {
+pub(super) fn spark(values: &[f32], minutes: usize, tone: Tone) -> Html {
     let scale = Scale {
         minutes: minutes.max(values.len()).max(MINUTES_MIN),
         x: 0.0..120.0,
@@ -87,7 +87,7 @@ pub(super) fn last_hour<'a>(
     activity: Option<&'a v1::Activity>,
     rates: &[Series<'a>],
     backlog: Option<&'static str>,
-) -> Markup {
+) -> Html {
     let history = activity.and_then(|it| it.history.as_ref());
     let Some(history) = history.filter(|it| !it.received.is_empty()) else {
         let text = "Its present leader has recorded nothing in the last hour.";
@@ -118,7 +118,7 @@ pub(super) fn last_hour<'a>(
     }
 }
 
-fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f64) -> Markup {
+fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f64) -> Html {
     let length = history.received.len();
     let most = all.iter().map(|it| highest((it.values)(history)));
     let scale = Scale {
@@ -173,7 +173,7 @@ fn chart<'a>(history: &'a v1::History, all: &[Series<'a>], title: &str, width: f
 }
 
 /// A mark for each event. The newest two have their words beside it, the others a tooltip.
-fn events(history: &v1::History, scale: &Scale, start: i64) -> Markup {
+fn events(history: &v1::History, scale: &Scale, start: i64) -> Html {
     let all = history.events.iter().rev();
     let all = all.filter_map(|it| Some((it.at?.seconds, it.text.as_str())));
     let all: Vec<(i64, &str)> = all.filter(|(at, _)| *at >= start).collect();

@@ -1,6 +1,6 @@
 //! The links to other clusters, with what a forced promotion would lose now.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::link_status::Stage;
 use millrace_proto::v1::linked_object::State;
@@ -49,7 +49,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     Ok(Page::live("Links", content))
 }
 
-fn row(link: &v1::LinkStatus) -> Markup {
+fn row(link: &v1::LinkStatus) -> Html {
     let tone = match (link.stage(), link.trouble()) {
         (_, Some(_)) => Tone::Warning,
         (Stage::Copying, None) => Tone::Good,
@@ -74,7 +74,7 @@ fn row(link: &v1::LinkStatus) -> Markup {
     }
 }
 
-fn objects(link: &v1::LinkStatus) -> Markup {
+fn objects(link: &v1::LinkStatus) -> Html {
     let rows = html! {
         @for object in link.objects.iter().take(ROWS_MAX) {
             @let is_well = matches!(object.state(), State::Copying | State::Promoted);

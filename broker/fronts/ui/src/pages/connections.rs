@@ -1,7 +1,7 @@
 //! The connections of clients, of all protocols and at all brokers.
 
 use futures::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::Page;
@@ -80,11 +80,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     Ok(Page::live("Connections", content))
 }
 
-fn listing(
-    visit: &Visit<'_>,
-    connections: &[v1::Connection],
-    brokers: &[v1::BrokerState],
-) -> Markup {
+fn listing(visit: &Visit<'_>, connections: &[v1::Connection], brokers: &[v1::BrokerState]) -> Html {
     let close = Href::to("close").with("ns", visit.query.text("ns"));
     let rows = html! {
         @for connection in connections {

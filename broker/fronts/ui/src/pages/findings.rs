@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 use millrace_types::Address;
@@ -123,7 +123,7 @@ impl Findings {
         }
     }
 
-    pub(super) fn boxes(&self, namespace: &str) -> Markup {
+    pub(super) fn boxes(&self, namespace: &str) -> Html {
         let (shown, further) = self.listed.split_at(self.listed.len().min(SHOWN_MAX));
         let others = self.total() - shown.len() as u64;
         let list = |page: &'static str| Href::to(page).with("ns", namespace);

@@ -4,7 +4,7 @@
 mod place;
 mod row;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::parts::{Tone, aside, card};
@@ -37,7 +37,7 @@ pub(super) struct Flow<'a> {
 }
 
 impl Flow<'_> {
-    pub(super) fn card(mut self, title: &str) -> Markup {
+    pub(super) fn card(mut self, title: &str) -> Html {
         let placed = place::place(&mut self.rows);
         let last_row = placed.rows.last().copied().unwrap_or_default();
         let more_at = last_row + STEP;
@@ -90,7 +90,7 @@ impl Flow<'_> {
     }
 }
 
-fn lines(streams: &[(Stream, String)]) -> Markup {
+fn lines(streams: &[(Stream, String)]) -> Html {
     let joined = |test: fn(Stream) -> bool| -> String {
         let chosen = streams.iter().filter(|(stream, _)| test(*stream));
         chosen.map(|(_, path)| path.as_str()).collect()
@@ -117,7 +117,7 @@ fn width(rate: f64) -> usize {
 }
 
 /// The boxes of a row, and the words on its lines.
-fn boxes(row: &FlowRow, y: usize) -> Markup {
+fn boxes(row: &FlowRow, y: usize) -> Html {
     let above = |stream: Stream| match stream {
         Stream::Moving(rate) => y - 6 - width(rate) / 2,
         _ => y - 7,
@@ -139,7 +139,7 @@ fn boxes(row: &FlowRow, y: usize) -> Markup {
 }
 
 /// A box whose middle is at `y`. Its texts are cut by the usual width of a character.
-fn tile(tile: &Tile, Column(x, width): Column, y: usize) -> Markup {
+fn tile(tile: &Tile, Column(x, width): Column, y: usize) -> Html {
     let room = width - 24;
     let title_chars = room.saturating_sub(tile.figure.len() * 7) * 10 / 84;
     let is_marked = tile.tone != Tone::Calm;

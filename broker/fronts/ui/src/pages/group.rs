@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::GroupName;
 use millrace_proto::v1;
 use millrace_proto::v1::group_summary::State;
@@ -87,7 +87,7 @@ const fn state_words(state: State) -> &'static str {
     }
 }
 
-fn picture(group: &v1::GroupSummary) -> Markup {
+fn picture(group: &v1::GroupSummary) -> Html {
     let stored = |topic: &v1::GroupTopic| v1::Summary {
         address: topic.address.clone(),
         stats: Some(Stats::Topic(v1::TopicStats {
@@ -113,7 +113,7 @@ fn cursors(
     visit: &Visit<'_>,
     group: &v1::DescribeGroupResponse,
     scope: &str,
-) -> Result<Markup, Fault> {
+) -> Result<Html, Fault> {
     let here = Href::to("group").at("cursors");
     let (shown, pages) = portion(visit, here, "from", &group.cursors)?;
     let most = group.cursors.iter().filter_map(|it| it.lag).max();
@@ -182,7 +182,7 @@ fn members(
     visit: &Visit<'_>,
     group: &v1::DescribeGroupResponse,
     summary: &v1::GroupSummary,
-) -> Result<Markup, Fault> {
+) -> Result<Html, Fault> {
     let here = Href::to("group").at("members");
     let (shown, pages) = portion(visit, here, "members", &group.members)?;
     let rows = html! {

@@ -1,7 +1,7 @@
 //! The lists of queues, topics, groups and dead letters, with filters and pages.
 
 use futures::future::join3;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::list_request::Kind as ObjectKind;
 use millrace_proto::v1::verdict::Kind;
@@ -37,7 +37,7 @@ const ORDERS: [[&str; 3]; 3] = [
 /// One page of a list, as a table.
 struct Listing {
     /// `None` without rows.
-    table: Option<Markup>,
+    table: Option<Html>,
     next: String,
     is_filtered_by_rights: bool,
 }
@@ -120,7 +120,7 @@ fn request(visit: &Visit<'_>, kind: ObjectKind, page_size: u32) -> v1::ListReque
 async fn objects(
     visit: &Visit<'_>,
     mut request: v1::ListRequest,
-    table: fn(&[v1::Summary], &str) -> Markup,
+    table: fn(&[v1::Summary], &str) -> Html,
 ) -> Result<Listing, Fault> {
     request.order = order(visit)?;
     let listed = visit.cluster.list_objects(&visit.caller, request).await?;
@@ -231,7 +231,7 @@ fn framed(visit: &Visit<'_>, page: &'static str, title: &str, listing: &Listing)
     Page::live(title, content)
 }
 
-fn dead_letter_table(queues: &[v1::Summary], scope: &str) -> Markup {
+fn dead_letter_table(queues: &[v1::Summary], scope: &str) -> Html {
     let rows = html! {
         @for queue in queues {
             @if let Ok(address) = queue.address.parse::<Address>() {

@@ -1,7 +1,7 @@
 //! The page of one message: its payload, properties, headers and way. Also its payload as a file.
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::peeked_message::State;
 use millrace_types::Address;
@@ -43,7 +43,7 @@ pub(super) fn message_href(
     }
 }
 
-pub(super) fn message_state(peeked: &v1::PeekedMessage) -> Markup {
+pub(super) fn message_state(peeked: &v1::PeekedMessage) -> Html {
     let death = peeked.message.as_ref().and_then(|it| it.death.as_ref());
     match (peeked.state(), death) {
         (State::Ready, Some(death)) => state(Tone::Warning, death_words(death.reason())),
@@ -162,7 +162,7 @@ impl Located {
         message_href(page, &self.address, self.partition, self.peeked.offset)
     }
 
-    fn payload(&self, visit: &Visit<'_>, decodings: &Decodings) -> Result<Markup, Fault> {
+    fn payload(&self, visit: &Visit<'_>, decodings: &Decodings) -> Result<Html, Fault> {
         let (payload, size) = (&self.message.payload, bytes(self.payload_bytes));
         let plain = |text: &str| card("payload", "Payload", aside(&size), nothing(text));
         if !visit.shows_payloads {
@@ -217,7 +217,7 @@ impl Located {
         Ok(card("payload", "Payload", beside, body))
     }
 
-    fn headers(&self) -> Markup {
+    fn headers(&self) -> Html {
         let rows = html! {
             @for header in &self.message.headers {
                 tr {
@@ -233,7 +233,7 @@ impl Located {
         card("headers", "Headers", html! {}, body)
     }
 
-    fn properties(&self, visit: &Visit<'_>, decodings: &Decodings) -> Markup {
+    fn properties(&self, visit: &Visit<'_>, decodings: &Decodings) -> Html {
         let message = &self.message;
         let time = |it: Option<prost_types::Timestamp>| it.map(exact).unwrap_or_default();
         let key = message.key_bytes().filter(|_| visit.shows_payloads);
@@ -278,7 +278,7 @@ impl Located {
     }
 
     /// The stations that the message itself records. The broker keeps no history of deliveries.
-    fn way(&self) -> Markup {
+    fn way(&self) -> Html {
         let (message, peeked) = (&self.message, &self.peeked);
         let scope = self.address.namespace();
         let deaths = message.earlier_deaths.iter().rev().chain(&message.death);

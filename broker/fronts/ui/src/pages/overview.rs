@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 use millrace_types::Address;
@@ -110,7 +110,7 @@ fn summary(all: &v1::OverviewResponse) -> String {
     parts.join(" · ")
 }
 
-fn first_steps(namespace: &str, all: &v1::OverviewResponse) -> Markup {
+fn first_steps(namespace: &str, all: &v1::OverviewResponse) -> Html {
     let queue = match namespace {
         "" | "default" => "queue/orders".to_owned(),
         namespace => format!("queue/{namespace}/orders"),
@@ -136,7 +136,7 @@ fn first_steps(namespace: &str, all: &v1::OverviewResponse) -> Markup {
     card("first-steps", title, html! {}, body)
 }
 
-fn figures(all: &v1::OverviewResponse) -> Markup {
+fn figures(all: &v1::OverviewResponse) -> Html {
     let totals = all.totals.as_ref();
     let rates = totals.and_then(|it| it.rates);
     let none = v1::History::default();
@@ -165,7 +165,7 @@ fn figures(all: &v1::OverviewResponse) -> Markup {
 }
 
 /// The flow, and the tables with its figures.
-fn objects(all: &v1::OverviewResponse, namespace: &str) -> Markup {
+fn objects(all: &v1::OverviewResponse, namespace: &str) -> Html {
     let scope = match all.namespaces.as_slice() {
         [only] if namespace.is_empty() => only.as_str(),
         _ => namespace,
@@ -220,7 +220,7 @@ fn objects(all: &v1::OverviewResponse, namespace: &str) -> Markup {
 }
 
 /// Nothing for a caller that may not see the brokers.
-fn broker_card(machines: &[v1::BrokerState]) -> Markup {
+fn broker_card(machines: &[v1::BrokerState]) -> Html {
     html! {
         @if !machines.is_empty() {
             (card("brokers", "Brokers", html! {}, brokers::brief(machines)))
@@ -228,7 +228,7 @@ fn broker_card(machines: &[v1::BrokerState]) -> Markup {
     }
 }
 
-fn connections(all: &v1::OverviewResponse, namespace: &str) -> Markup {
+fn connections(all: &v1::OverviewResponse, namespace: &str) -> Html {
     let list = Href::to("connections").with("ns", namespace);
     let rows = html! {
         @for entry in &all.connections {

@@ -1,7 +1,7 @@
 //! The pieces that pages are made of, and the words for what the protocol names.
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::verdict::{Kind, Severity};
@@ -125,59 +125,54 @@ pub(super) fn group_lag(group: &v1::GroupSummary) -> Option<u64> {
     lag.filter(|_| is_known && !group.topics.is_empty())
 }
 
-pub(super) fn state(tone: Tone, words: &str) -> Markup {
+pub(super) fn state(tone: Tone, words: &str) -> Html {
     html! { span class={ "is " (tone.class()) } { (words) } }
 }
 
-pub(super) fn verdict(activity: Option<&v1::Activity>) -> Markup {
+pub(super) fn verdict(activity: Option<&v1::Activity>) -> Html {
     let kind = kind(activity);
     state(Tone::of(kind), kind.words())
 }
 
 /// A figure, or a question mark if it is not known.
-pub(super) fn known(figure: Option<String>) -> Markup {
+pub(super) fn known(figure: Option<String>) -> Html {
     html! {
         @if let Some(figure) = figure { (figure) } @else { abbr title="Not known" { "?" } }
     }
 }
 
 /// A user's text, or a dash if it is empty.
-pub(super) fn or_dash(text: &str) -> Markup {
+pub(super) fn or_dash(text: &str) -> Html {
     html! { @if text.is_empty() { small { "–" } } @else { (Short(text, NAME_CHARS_MAX)) } }
 }
 
 /// One entry of the strip of figures.
-pub(super) fn figure(label: &str, value: Option<String>, unit: &str) -> Markup {
+pub(super) fn figure(label: &str, value: Option<String>, unit: &str) -> Html {
     figure_above(label, value, unit, html! {})
 }
 
-pub(super) fn figure_above(
-    label: &str,
-    value: Option<String>,
-    unit: &str,
-    picture: Markup,
-) -> Markup {
+pub(super) fn figure_above(label: &str, value: Option<String>, unit: &str, picture: Html) -> Html {
     let unit = if value.is_some() { unit } else { "not known" };
     html! { div { dt { (label) } dd { (known(value)) " " small { (unit) } (picture) } } }
 }
 
 /// A box with a title. The script recognises it by `id`; the keyboard can scroll it.
-pub(super) fn card(id: &str, title: &str, aside: Markup, body: Markup) -> Markup {
+pub(super) fn card(id: &str, title: &str, aside: Html, body: Html) -> Html {
     html! { section id=(id) tabindex="0" { header { h2 { (title) } (aside) } (body) } }
 }
 
 /// A remark beside the title of a card.
-pub(super) fn aside(text: &str) -> Markup {
+pub(super) fn aside(text: &str) -> Html {
     html! { small { (Plain(text)) } }
 }
 
 /// A sentence in place of a table.
-pub(super) fn nothing(text: &str) -> Markup {
+pub(super) fn nothing(text: &str) -> Html {
     html! { p.none { (Plain(text)) } }
 }
 
 /// A table. A column whose name begins with `<` is aligned left, as the first one is.
-pub(super) fn table(columns: &[&str], rows: Markup) -> Markup {
+pub(super) fn table(columns: &[&str], rows: Html) -> Html {
     html! {
         table {
             thead { tr {
@@ -192,26 +187,26 @@ pub(super) fn table(columns: &[&str], rows: Markup) -> Markup {
 
 /// Lets the rest of a page stand when one part is forbidden or does not answer. A bad field
 /// still fails the whole page.
-pub(super) fn or_reason(part: Result<Markup, Fault>) -> Result<Markup, Fault> {
+pub(super) fn or_reason(part: Result<Html, Fault>) -> Result<Html, Fault> {
     match part {
         Err(fault) if fault.status != StatusCode::BAD_REQUEST => Ok(reason(&fault)),
         other => other,
     }
 }
 
-pub(super) fn reason(fault: &Fault) -> Markup {
+pub(super) fn reason(fault: &Fault) -> Html {
     html! { p.none { (fault.title()) ": " (Plain(&fault.text)) } }
 }
 
 /// The head of an object's page. `list` is the page above it.
-pub(super) fn heading(list: Href, path: &str, name: &str, actions: Markup) -> Markup {
+pub(super) fn heading(list: Href, path: &str, name: &str, actions: Html) -> Html {
     html! {
         header { div { small { a href=(list) { (Plain(path)) } } h1 { (Plain(name)) } } (actions) }
     }
 }
 
 /// A link to an object. Its namespace is shown unless it is `scope`.
-pub(super) fn link(href: &Href, namespace: &str, name: &str, scope: &str) -> Markup {
+pub(super) fn link(href: &Href, namespace: &str, name: &str, scope: &str) -> Html {
     let is_cut = name.chars().count() > NAME_CHARS_MAX;
     let whole = is_cut.then_some(Plain(name));
     html! {
@@ -222,7 +217,7 @@ pub(super) fn link(href: &Href, namespace: &str, name: &str, scope: &str) -> Mar
     }
 }
 
-pub(super) fn address_link(address: &str, scope: &str) -> Markup {
+pub(super) fn address_link(address: &str, scope: &str) -> Html {
     match address.parse::<Address>() {
         Ok(it) => link(&links::object(&it), it.namespace(), it.name(), scope),
         Err(_) => or_dash(address),
@@ -230,7 +225,7 @@ pub(super) fn address_link(address: &str, scope: &str) -> Markup {
 }
 
 /// The address of a client, as a link to its connection. Kafka writes a slash before a host.
-pub(super) fn client_link(address: &str, namespace: &str) -> Markup {
+pub(super) fn client_link(address: &str, namespace: &str) -> Html {
     let href = Href::to("connections").with("ns", namespace);
     let href = href.with("client", address.trim_start_matches('/'));
     html! {
@@ -249,7 +244,7 @@ pub(super) fn chosen_tab(visit: &Visit<'_>, tabs: &[Tab]) -> Result<&'static str
     })
 }
 
-pub(super) fn tab_bar(address: &Address, tabs: &[Tab], chosen: &str) -> Markup {
+pub(super) fn tab_bar(address: &Address, tabs: &[Tab], chosen: &str) -> Html {
     html! {
         div id="tabs" class="tabs" {
             @for tab in tabs {
@@ -264,7 +259,7 @@ pub(super) fn tab_bar(address: &Address, tabs: &[Tab], chosen: &str) -> Markup {
 }
 
 /// Links to the first page and to the one after `next`, which is empty at the end.
-pub(super) fn pager(visit: &Visit<'_>, page: Href, next: &str) -> Markup {
+pub(super) fn pager(visit: &Visit<'_>, page: Href, next: &str) -> Html {
     let here = page.keeping(&visit.query);
     let is_first = visit.query.text("after").is_empty();
     html! {
@@ -285,7 +280,7 @@ pub(super) fn portion<'a, T>(
     page: Href,
     field: &str,
     all: &'a [T],
-) -> Result<(&'a [T], Markup), Fault> {
+) -> Result<(&'a [T], Html), Fault> {
     let size = ROWS_MAX as usize;
     let start = visit.query.number::<usize>(field)?.unwrap_or(0);
     let start = start.min(all.len().saturating_sub(1));
@@ -305,12 +300,12 @@ pub(super) fn portion<'a, T>(
 }
 
 /// A text field of a filter, with the value that the query has.
-pub(super) fn field(visit: &Visit<'_>, name: &str, label: &str) -> Markup {
+pub(super) fn field(visit: &Visit<'_>, name: &str, label: &str) -> Html {
     html! { label { (label) input name=(name) value=(visit.query.text(name)); } }
 }
 
 /// Passes fields of the query on to the request that a form makes.
-pub(super) fn carried(visit: &Visit<'_>, names: &[&str]) -> Markup {
+pub(super) fn carried(visit: &Visit<'_>, names: &[&str]) -> Html {
     html! {
         @for name in names {
             @if let Some(value) = visit.query.get(name) {
@@ -321,7 +316,7 @@ pub(super) fn carried(visit: &Visit<'_>, names: &[&str]) -> Markup {
 }
 
 /// The declaration of a queue or topic, as a resource.
-pub(super) fn settings(address: &Address, described: &v1::DescribeResponse) -> Markup {
+pub(super) fn settings(address: &Address, described: &v1::DescribeResponse) -> Html {
     let summary = described.summary.as_ref();
     let added = summary.map_or(&[][..], |it| &it.client_bindings[..]);
     let declared = described.declared.as_ref().and_then(|it| it.spec.as_ref());
@@ -338,7 +333,7 @@ pub(super) fn settings(address: &Address, described: &v1::DescribeResponse) -> M
     card("settings", "Settings", aside(origin), body)
 }
 
-pub(super) fn warnings(described: &v1::DescribeResponse) -> Markup {
+pub(super) fn warnings(described: &v1::DescribeResponse) -> Html {
     let is_orphan = described.summary.as_ref().is_some_and(|it| it.orphaned);
     html! {
         @if let Some(role) = &described.link_role {
@@ -382,7 +377,7 @@ pub(super) const fn death_words(reason: v1::death::Reason) -> &'static str {
 }
 
 /// The subjects and headers that a binding takes.
-pub(crate) fn condition(binding: &v1::Binding) -> Markup {
+pub(crate) fn condition(binding: &v1::Binding) -> Html {
     let is_any = matches!(
         binding.r#match(),
         v1::binding::Match::Any | v1::binding::Match::AnyButX

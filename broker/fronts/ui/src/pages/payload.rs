@@ -198,7 +198,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use maud::Render;
+    use maud::ToHtml as _;
 
     use super::*;
     use crate::text::Lines;
@@ -233,7 +233,7 @@ mod tests {
             for (view, ..) in View::ALL {
                 let (text, is_whole) = view.show(&vec![byte; SHOWN_BYTES_MAX + 1]);
                 assert!(!is_whole, "{byte} as {view:?}");
-                assert!(Lines(&text).render().0.len() <= SHOWN_BYTES_MAX);
+                assert!(Lines(&text).to_html().into_string().len() <= SHOWN_BYTES_MAX);
             }
         }
     }

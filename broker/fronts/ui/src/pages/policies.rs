@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::Page;
@@ -72,7 +72,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
 }
 
 /// The settings in force with their sources; nothing for a queue that no policy matches.
-pub(super) fn sources(namespace: &str, described: &v1::DescribeResponse) -> Markup {
+pub(super) fn sources(namespace: &str, described: &v1::DescribeResponse) -> Html {
     let Some(governed) = &described.governed else {
         return html! {};
     };

@@ -4,7 +4,7 @@ mod dead;
 mod neighbours;
 
 use futures::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_types::Address;
 
@@ -78,7 +78,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     Ok(Page::live(address.name(), content).refreshed_if(is_live))
 }
 
-fn head(address: &Address, buttons: Markup) -> Markup {
+fn head(address: &Address, buttons: Html) -> Html {
     let list = Href::to("queues").with("ns", address.namespace());
     let path = format!("Queues / {}", address.namespace());
     heading(list, &path, address.name(), buttons)
@@ -170,7 +170,7 @@ impl ShownQueue<'_> {
         (letters > 0 || !self.sends_dead_letters_away()).then_some(letters)
     }
 
-    fn buttons(&self, visit: &Visit<'_>, offered: &Offered) -> Markup {
+    fn buttons(&self, visit: &Visit<'_>, offered: &Offered) -> Html {
         let action = |page: &'static str| Href::to(page).with("address", self.address);
         let paused = self.described.condition.map(|it| it.paused());
         let is_paused = paused.is_some_and(|it| it != v1::Paused::NothingPaused);
@@ -184,7 +184,7 @@ impl ShownQueue<'_> {
         }
     }
 
-    fn figures(&self) -> Markup {
+    fn figures(&self) -> Html {
         let stats = queue_stats(self.summary);
         let limits = self.spec.and_then(|it| it.limits).unwrap_or_default();
         let of = |limit: u64, shown: fn(u64) -> String| match limit {
@@ -212,7 +212,7 @@ impl ShownQueue<'_> {
     }
 
     /// The ways in which messages have left the queue.
-    fn exits(&self) -> Markup {
+    fn exits(&self) -> Html {
         let Some(left) = queue_stats(self.summary).and_then(|it| it.removed) else {
             return html! {};
         };

@@ -1,6 +1,6 @@
 //! The route test: which bindings a message would fit, and why. It stores nothing.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_types::Address;
 
@@ -39,7 +39,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
 }
 
 /// The test on the page of a topic or exchange.
-pub(super) async fn tab(visit: &Visit<'_>, address: &Address) -> Result<Markup, Fault> {
+pub(super) async fn tab(visit: &Visit<'_>, address: &Address) -> Result<Html, Fault> {
     let result = match visit.query.get("subject") {
         Some(_) => or_reason(result(visit, address).await)?,
         None => html! {},
@@ -66,12 +66,12 @@ pub(super) async fn test(
     Ok(visit.cluster.test_route(&visit.caller, request).await?)
 }
 
-fn framed(body: Markup) -> Markup {
+fn framed(body: Html) -> Html {
     let title = "Where would a message go?";
     card("route", title, aside("Nothing is stored"), body)
 }
 
-fn message_fields(visit: &Visit<'_>) -> Markup {
+fn message_fields(visit: &Visit<'_>) -> Html {
     html! {
         (field(visit, "subject", "Subject"))
         label {
@@ -99,7 +99,7 @@ fn headers(text: &str) -> Result<Vec<v1::Header>, Fault> {
     lines.map(header).collect()
 }
 
-async fn result(visit: &Visit<'_>, address: &Address) -> Result<Markup, Fault> {
+async fn result(visit: &Visit<'_>, address: &Address) -> Result<Html, Fault> {
     let message = v1::Message {
         subject: visit.query.text("subject").to_owned(),
         headers: headers(visit.query.text("headers"))?,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_types::Address;
 
@@ -36,11 +36,7 @@ pub(super) fn is_narrowed(visit: &Visit<'_>) -> bool {
     selection::has_filter(&visit.query) || is_set("order") || is_set("after")
 }
 
-pub(super) async fn card(
-    visit: &Visit<'_>,
-    address: &Address,
-    title: &str,
-) -> Result<Markup, Fault> {
+pub(super) async fn card(visit: &Visit<'_>, address: &Address, title: &str) -> Result<Html, Fault> {
     let mut request = selection::request(visit, address)?;
     let schemas = visit.schemas.filter(|_| visit.shows_payloads);
     request.payload_bytes_max = Some(schemas.map_or(PREVIEW_BYTES, |_| DECODED_BYTES + 1));
@@ -87,7 +83,7 @@ fn page_of(address: &Address) -> Href {
     Href::to(if address.is_queue() { "queue" } else { "topic" }).at("messages")
 }
 
-fn form(visit: &Visit<'_>, address: &Address) -> Markup {
+fn form(visit: &Visit<'_>, address: &Address) -> Html {
     let query = &visit.query;
     let is_unfolded = FOLDED_FIELDS.iter().any(|it| !query.text(it).is_empty());
     let whole = ["ns", "name", "tab", "own"].into_iter();
@@ -131,7 +127,7 @@ fn results(
     address: &Address,
     selected: &Selection,
     decodings: &Decodings,
-) -> Markup {
+) -> Html {
     let found = &selected.found;
     let mut columns = vec!["Offset"];
     columns.push(if address.is_queue() {
@@ -171,7 +167,7 @@ fn row(
     address: &Address,
     found: &v1::FoundMessage,
     decodings: &Decodings,
-) -> Markup {
+) -> Html {
     let Some((peeked, Some(message))) = found.peeked.as_ref().map(|it| (it, it.message.as_ref()))
     else {
         return html! {};

@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_records::schema_id;
 use millrace_types::Address;
@@ -124,7 +124,7 @@ pub(super) fn messages(page: &v1::SearchResponse) -> Vec<&v1::Message> {
 
 impl Selection {
     /// Says what the selection lacks, with a link to its next part on the page of an action.
-    pub(crate) fn extent(&self, visit: &Visit<'_>, page: &'static str) -> Markup {
+    pub(crate) fn extent(&self, visit: &Visit<'_>, page: &'static str) -> Html {
         let (here, next) = (
             Href::to(page).keeping(&visit.query),
             &self.found.next_page_token,
@@ -141,7 +141,7 @@ impl Selection {
         }
     }
 
-    pub(super) fn doubt(&self) -> Markup {
+    pub(super) fn doubt(&self) -> Html {
         html! {
             @if self.undecoded > 0 {
                 p.none { b {

@@ -1,6 +1,6 @@
 //! One session of a client of MQTT: its connection, subscriptions, inbox and will.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 
 use super::parts::{
@@ -52,7 +52,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     Ok(Page::live(client_id, content))
 }
 
-pub(super) fn presence(session: &v1::ClientSessionSummary) -> Markup {
+pub(super) fn presence(session: &v1::ClientSessionSummary) -> Html {
     match session.connected {
         true => state(Tone::Good, "Connected"),
         false => state(Tone::Neutral, "Absent"),
@@ -64,7 +64,7 @@ pub(super) fn expiry_seconds(session: &v1::ClientSessionSummary) -> Option<i64> 
     (session.expiry.map(|it| it.seconds)).filter(|seconds| *seconds > 0)
 }
 
-fn figures(inbox: v1::ClientInbox) -> Markup {
+fn figures(inbox: v1::ClientInbox) -> Html {
     let messages_max = format!("of {}", counted(inbox.messages_max, "message"));
     let bytes_max = format!("of {}", bytes(inbox.bytes_max));
     let none = || (inbox.messages == 0).then(|| "–".to_owned());
@@ -79,7 +79,7 @@ fn figures(inbox: v1::ClientInbox) -> Markup {
     }
 }
 
-fn facts(session: &v1::ClientSessionSummary, shard: u32, scope: &str) -> Markup {
+fn facts(session: &v1::ClientSessionSummary, shard: u32, scope: &str) -> Html {
     let ends = match (session.expires_at, expiry_seconds(session)) {
         (Some(end), _) => moment(end),
         (None, Some(expiry)) => format!("{} after the connection", span(expiry)),
@@ -103,7 +103,7 @@ fn facts(session: &v1::ClientSessionSummary, shard: u32, scope: &str) -> Markup 
     card("session", "Session", html! {}, table(&columns, row))
 }
 
-fn subscriptions(session: &v1::ClientSessionSummary, all: &[v1::ClientSubscription]) -> Markup {
+fn subscriptions(session: &v1::ClientSessionSummary, all: &[v1::ClientSubscription]) -> Html {
     let rows = html! {
         @for one in all {
             tr {
@@ -132,7 +132,7 @@ fn options(one: &v1::ClientSubscription) -> String {
     options.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn will(will: Option<&v1::ClientSessionWill>) -> Markup {
+fn will(will: Option<&v1::ClientSessionWill>) -> Html {
     let Some(will) = will else {
         return card("will", "Will", html! {}, nothing("There is none."));
     };

@@ -1,6 +1,6 @@
 //! The list of the sessions of MQTT's clients, with filters, totals and pages.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::list_client_sessions_request::State;
 use millrace_types::Address;
@@ -95,7 +95,7 @@ fn request(visit: &Visit<'_>) -> Result<v1::ListClientSessionsRequest, Fault> {
     })
 }
 
-fn figures(totals: v1::ClientSessionTotals) -> Markup {
+fn figures(totals: v1::ClientSessionTotals) -> Html {
     let number = |label, number, unit| figure(label, Some(count(number)), unit);
     let size = format!("messages, {}", bytes(totals.inbox_bytes));
     html! {
@@ -109,7 +109,7 @@ fn figures(totals: v1::ClientSessionTotals) -> Markup {
     }
 }
 
-fn listing(sessions: &[v1::ClientSessionSummary], scope: &str) -> Markup {
+fn listing(sessions: &[v1::ClientSessionSummary], scope: &str) -> Html {
     let rows = html! {
         @for session in sessions {
             @let expiry = expiry_seconds(session);

@@ -1,6 +1,6 @@
 //! The tables of queues, groups and topics, which the overview and the lists share.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 
@@ -13,7 +13,7 @@ use crate::format::{age, bytes, count, rate, span};
 use crate::links;
 
 /// Names are shown without their namespace if that is `scope`.
-pub(super) fn queues(queues: &[v1::Summary], scope: &str) -> Markup {
+pub(super) fn queues(queues: &[v1::Summary], scope: &str) -> Html {
     let lengths = queues.iter().map(|it| backlog(it.activity.as_ref()).len());
     let minutes = lengths.max().unwrap_or(0);
     let mut columns = vec!["Name", "<Verdict", "Waiting", "In flight", "Oldest", "Dead"];
@@ -39,7 +39,7 @@ pub(super) fn queues(queues: &[v1::Summary], scope: &str) -> Markup {
     table(&columns, rows)
 }
 
-pub(super) fn groups(groups: &[v1::GroupSummary], scope: &str) -> Markup {
+pub(super) fn groups(groups: &[v1::GroupSummary], scope: &str) -> Html {
     let lengths = groups.iter().map(|it| backlog(it.activity.as_ref()).len());
     let minutes = lengths.max().unwrap_or(0);
     let mut columns = vec![
@@ -71,7 +71,7 @@ pub(super) fn groups(groups: &[v1::GroupSummary], scope: &str) -> Markup {
     table(&columns, rows)
 }
 
-pub(super) fn topics(topics: &[v1::Summary], scope: &str) -> Markup {
+pub(super) fn topics(topics: &[v1::Summary], scope: &str) -> Html {
     let columns = [
         "Name",
         "<Kind",
@@ -124,12 +124,12 @@ fn backlog(activity: Option<&v1::Activity>) -> &[f32] {
     history.map_or(&[][..], |it| &it.backlog[..])
 }
 
-fn trend(activity: Option<&v1::Activity>, minutes: usize) -> Markup {
+fn trend(activity: Option<&v1::Activity>, minutes: usize) -> Html {
     let tone = Tone::of(kind(activity)).or_calm();
     html! { td.trend { (spark(backlog(activity), minutes, tone)) } }
 }
 
-fn orphan_mark(summary: &v1::Summary) -> Markup {
+fn orphan_mark(summary: &v1::Summary) -> Html {
     html! { @if summary.orphaned { " " small { "orphaned" } } }
 }
 

@@ -1,7 +1,7 @@
 //! The page of a topic or exchange, with the queues and groups that get its messages.
 
 use futures::future::{join_all, join4};
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
@@ -162,7 +162,7 @@ impl ShownTopic<'_> {
         tabs
     }
 
-    fn figures(&self) -> Markup {
+    fn figures(&self) -> Html {
         let (stats, rates) = (
             topic_stats(self.summary),
             rates(self.summary.activity.as_ref()),
@@ -184,7 +184,7 @@ impl ShownTopic<'_> {
         }
     }
 
-    async fn picture(&self, visit: &Visit<'_>) -> Markup {
+    async fn picture(&self, visit: &Visit<'_>) -> Html {
         let (scope, own) = (self.address.namespace(), self.address.to_string());
         let mut queues: Vec<(Address, &str)> = Vec::new();
         for bound in self.bindings.iter().flat_map(|it| &it.listed) {
@@ -237,7 +237,7 @@ impl ShownTopic<'_> {
         flow.card("Flow")
     }
 
-    fn partitions(&self, visit: &Visit<'_>) -> Result<Markup, Fault> {
+    fn partitions(&self, visit: &Visit<'_>) -> Result<Html, Fault> {
         let here = Href::to("topic").at("tabs");
         let (shown, pages) = portion(visit, here, "from", &self.described.partitions)?;
         let messages = links::tab(self.address, "messages");
@@ -268,7 +268,7 @@ impl ShownTopic<'_> {
         Ok(card("partitions", "Partitions", html! {}, body))
     }
 
-    fn bound(&self, visit: &Visit<'_>) -> Result<Markup, Fault> {
+    fn bound(&self, visit: &Visit<'_>) -> Result<Html, Fault> {
         let body = match &self.bindings {
             Err(fault) => reason(fault),
             Ok(all) if all.total == 0 => nothing("No queue that you may browse is bound to it."),
@@ -302,7 +302,7 @@ impl ShownTopic<'_> {
         Ok(card("bindings", "Bindings", html! {}, body))
     }
 
-    fn readers(&self) -> Markup {
+    fn readers(&self) -> Html {
         let body = match &self.groups {
             Err(fault) => reason(fault),
             Ok(all) if all.groups.is_empty() => nothing("No group has a committed offset in it."),

@@ -1,6 +1,6 @@
 //! The open transactions of Kafka's producers, for which readers of committed messages wait.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::transaction_summary::State;
 
@@ -57,7 +57,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     Ok(Page::live("Transactions", content))
 }
 
-fn row(one: &v1::TransactionSummary, scope: &str, button: Option<Markup>) -> Markup {
+fn row(one: &v1::TransactionSummary, scope: &str, button: Option<Html>) -> Html {
     let state = match one.state() {
         State::Committing => "Committing",
         State::Aborting => "Aborting",

@@ -196,7 +196,7 @@ async fn export(
     let pool = Arc::clone(host);
     let finish = move || {
         let export = cut.into_inner().export()?;
-        let outline = postcard::to_allocvec(export.outline())
+        let outline = postcard::to_vec(export.outline())
             .expect("a vector grows and every collection knows its length");
         let facts = KeptFacts {
             state: facts,

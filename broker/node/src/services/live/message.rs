@@ -102,7 +102,8 @@ impl LiveMessage {
             ttl_ms: self.ttl_ms,
         };
         bytes.push(VERSION);
-        let mut bytes = postcard::to_extend(&head, bytes).expect("a vector grows as needed");
+        let mut bytes =
+            postcard::serialize_with_flavor(&head, bytes).expect("a vector grows as needed");
         bytes.extend_from_slice(&self.record);
         bytes
     }

@@ -267,12 +267,12 @@ impl LogPosition {
 pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
     let mut bytes = Vec::with_capacity(1 + encoded_bytes(value));
     bytes.push(VERSION);
-    let encoded = postcard::to_extend(value, bytes);
+    let encoded = postcard::serialize_with_flavor(value, bytes);
     encoded.expect("every collection knows its length").into()
 }
 
 pub(super) fn encoded_bytes<T: Serialize>(value: &T) -> usize {
-    postcard::experimental::serialized_size(value).unwrap_or(0)
+    postcard::serialized_size(value).unwrap_or(0)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
@@ -282,7 +282,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
         )));
     };
     let value = postcard::from_bytes(rest);
-    value.map_err(|error| invalid(format!("{UNREADABLE}: {error}")))
+    value.map_err(|error| invalid(format!("{UNREADABLE}: {error:?}")))
 }
 
 /// Refuses a call whose feature level the source has not reached, as an older broker would.

@@ -125,7 +125,7 @@ impl Core {
     ) -> Result<(), Refusal> {
         let (mut portion, mut bytes) = (Vec::new(), 0);
         for command in commands {
-            let more = postcard::to_allocvec(&command).map_or(0, |encoded| encoded.len());
+            let more = postcard::to_vec(&command).map_or(0, |encoded| encoded.len());
             if bytes + more > CONFIGURE_BYTES_MAX && !portion.is_empty() {
                 let commands = std::mem::take(&mut portion);
                 let call = ConfigureRpc { shard, commands };

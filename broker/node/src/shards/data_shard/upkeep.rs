@@ -149,7 +149,7 @@ impl DataShard {
         for partition in self.shard().partitions_after(self.work.trimmed) {
             let log = partition.log();
             left = left.saturating_sub(1 + self.core.catalogue.logs.bound_len(log));
-            last = Some(log).filter(|_| left == 0);
+            last = (left == 0).then_some(log);
             let readers = AwaitedReaders {
                 queues: self.core.lowest_cursor(log),
                 link: self.core.catalogue.link_cursors.get(log, now),

@@ -30,7 +30,7 @@ pub(crate) struct SyncMark {
 }
 
 /// The last write of each shard in an append.
-pub(crate) type SyncMarks = SmallVec<[SyncMark; 2]>;
+pub(crate) type SyncMarks = SmallVec<SyncMark, 2>;
 
 /// Records, messages and reads that wait to be submitted.
 #[derive(Default)]

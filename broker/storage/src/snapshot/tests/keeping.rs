@@ -396,10 +396,10 @@ fn a_crash_at_any_operation_leaves_one_state_and_a_second_crash_too() {
         if is_installed {
             installs += 1;
             complete_install(&open_dir(&disk), SHARD, installed(20)).unwrap();
-            Shard::on(disk.clone()).check(&new);
+            Shard::on(disk).check(&new);
             continue;
         }
-        let mut started = Shard::on(disk.clone());
+        let mut started = Shard::on(disk);
         assert_eq!(started.content(), old);
         let (staged, sent) = transfer(&from, &started).unwrap();
         resumed += u64::from(sent < 2 * OWN_BYTES);

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_cluster::{HeaderEdit, OriginEditor, edited};
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value;
@@ -85,7 +85,7 @@ impl Draft {
         })
     }
 
-    pub(super) fn fields(&self) -> Markup {
+    pub(super) fn fields(&self) -> Html {
         html! {
             div.fields {
                 label { "Subject" input name="subject" value=(self.subject); }
@@ -118,7 +118,7 @@ impl Draft {
 
 /// The fields for all other properties, which get what `form` has for them. A copy begins without
 /// a deduplication id and a delay, so that it is delivered.
-pub(super) fn properties(it: &mut v1::Message, form: &Query) -> (Markup, Result<(), Fault>) {
+pub(super) fn properties(it: &mut v1::Message, form: &Query) -> (Html, Result<(), Fault>) {
     let (mut editor, mut delay) = (Editor::new(form), None);
     (it.dedup_id, it.deliver_at) = (String::new(), None);
     editor.field("delay", "Delay, such as 15m", Lasting(&mut delay));

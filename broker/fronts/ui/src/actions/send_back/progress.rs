@@ -2,7 +2,7 @@
 //! it gives the task the newest token.
 
 use hyper::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::redrive::State;
 use millrace_types::Address;
@@ -96,7 +96,7 @@ async fn find(visit: &Visit<'_>, address: &Address, id: &str) -> Result<v1::Redr
     })
 }
 
-fn errors(task: &v1::Redrive) -> Markup {
+fn errors(task: &v1::Redrive) -> Html {
     html! {
         @if let Some(error) = &task.error {
             section.why.bad { p { (Plain(&error.message)) } }

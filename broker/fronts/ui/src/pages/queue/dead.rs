@@ -1,7 +1,7 @@
 //! The tab of dead letters: their causes, the tasks that send them back, and the letters.
 
 use futures::future::join4;
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::redrive::State;
 use millrace_types::Address;
@@ -25,7 +25,7 @@ const REFRESHED_MAX: u64 = 5_000;
 const NOTE_BYTES_MAX: usize = 6_000;
 
 pub(super) struct DeadTab {
-    pub(super) content: Markup,
+    pub(super) content: Html,
     /// The tab may be made again every few seconds.
     pub(super) is_cheap: bool,
 }
@@ -71,7 +71,7 @@ pub(super) async fn tab(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Dea
 
 /// The queue that has the dead letters, or a sentence about where they go. With the field `own`,
 /// the queue itself has those of other queues.
-fn holder(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Address, Markup> {
+fn holder(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Address, Html> {
     if !visit.query.text("own").is_empty() {
         return Ok(queue.address.clone());
     }
@@ -97,7 +97,7 @@ fn by_cause(
     holder: &Address,
     counts: &v1::CausesResponse,
     offered: &Offered,
-) -> Markup {
+) -> Html {
     if counts.total == 0 {
         return card(
             "causes",
@@ -183,7 +183,7 @@ fn with_cause(href: &Href, cause: &v1::Cause) -> Href {
     href.with_even_empty("note", &cause.note)
 }
 
-fn task_table(tasks: &[v1::Redrive]) -> Markup {
+fn task_table(tasks: &[v1::Redrive]) -> Html {
     let rows = html! {
         @for task in tasks {
             @let (tone, words) = match task.state() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use millrace_proto::v1;
 use millrace_proto::v1::summary::Stats;
 
@@ -30,7 +30,7 @@ pub(super) fn declared<'a>(queue: &ShownQueue<'a>) -> Vec<&'a v1::Binding> {
     all
 }
 
-pub(super) fn picture(queue: &ShownQueue<'_>) -> Markup {
+pub(super) fn picture(queue: &ShownQueue<'_>) -> Html {
     let scope = queue.address.namespace();
     let Some(mut row) = FlowRow::of_queue(queue.summary, scope) else {
         return html! {};
@@ -59,7 +59,7 @@ pub(super) fn picture(queue: &ShownQueue<'_>) -> Markup {
     flow.card("Flow")
 }
 
-pub(super) fn consumers(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Markup, Fault> {
+pub(super) fn consumers(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Html, Fault> {
     let here = Href::to("queue").at("tabs");
     let (sessions, pages) = portion(visit, here, "from", &queue.described.consumers)?;
     let seen = queue.summary.activity.iter().flat_map(|it| &it.consumers);
@@ -109,7 +109,7 @@ pub(super) fn consumers(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Mar
     Ok(card("consumers", "Consumers", html! {}, body))
 }
 
-pub(super) fn bindings(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Markup, Fault> {
+pub(super) fn bindings(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Html, Fault> {
     let all = declared(queue);
     let (shown, pages) = portion(visit, Href::to("queue").at("tabs"), "from", &all)?;
     let rows = html! { @for binding in shown { (binding_row(visit, queue, binding)) } };
@@ -129,7 +129,7 @@ pub(super) fn bindings(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Mark
     Ok(card("bindings", "Bindings", remark, body))
 }
 
-fn binding_row(visit: &Visit<'_>, queue: &ShownQueue<'_>, binding: &v1::Binding) -> Markup {
+fn binding_row(visit: &Visit<'_>, queue: &ShownQueue<'_>, binding: &v1::Binding) -> Html {
     let mut inflows = queue.summary.activity.iter().flat_map(|it| &it.inflows);
     let inflow = inflows.find(|it| it.topic == binding.topic);
     let partitions = queue.described.bindings.iter();

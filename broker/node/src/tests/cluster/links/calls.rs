@@ -53,7 +53,7 @@ impl Site {
         call: impl Serialize,
     ) -> Result<Bytes, ErrorCode> {
         let request = (1_u8, "", receiver, vec!["*/*"], call);
-        let request = postcard::to_extend(&request, Vec::new()).unwrap();
+        let request = postcard::to_vec(&request).unwrap();
         let broker = self.broker();
         let reply = broker.answer_link(&request, self).await;
         reply.map_err(|it| it.code)

@@ -166,7 +166,7 @@ fn many_small_logs_are_read_in_one_call_and_restored_into_one_segment() {
     let read = export.read(&ranges.collect::<Vec<_>>(), 1 << 20).unwrap();
 
     assert_eq!((read.finished, read.resume), (2000, None));
-    assert!(postcard::to_allocvec(export.outline()).unwrap().len() < 2000 * 10);
+    assert!(postcard::to_vec(export.outline()).unwrap().len() < 2000 * 10);
     let restored = Replica::restored(export.outline(), &read.chunks);
     assert_eq!(restored.segments().len(), 1);
     assert!(logs().all(|log| present(&restored.store, log) == [0, 1]));

@@ -20,7 +20,7 @@ proptest! {
         asked in (0..410_u64, 0..410_u64),
     ) {
         let live: LiveOffsets = model.iter().map(|it| typed(*it..it + 1)).collect();
-        let decoded = postcard::from_bytes(&postcard::to_allocvec(&live).unwrap());
+        let decoded = postcard::from_bytes(&postcard::to_vec(&live).unwrap());
         prop_assert_eq!(decoded.as_ref(), Ok(&live));
 
         let asked = asked.0..asked.1;
@@ -37,9 +37,9 @@ proptest! {
 #[test]
 fn a_list_with_an_empty_range_an_overflow_or_half_a_range_is_refused() {
     for numbers in [&[3, 0][..], &[u64::MAX, 1], &[1, u64::MAX], &[1, 1, 5]] {
-        let encode = |number| postcard::to_allocvec(number).unwrap();
+        let encode = |number| postcard::to_vec(number).unwrap();
         let encoded: Vec<u8> = numbers.iter().flat_map(encode).collect();
-        let stored = postcard::to_allocvec(&encoded).unwrap();
+        let stored = postcard::to_vec(&encoded).unwrap();
         assert!(
             postcard::from_bytes::<LiveOffsets>(&stored).is_err(),
             "{numbers:?}"
@@ -82,6 +82,6 @@ fn an_outline_is_stored_as_it_always_was() {
         logs: vec![log_of(&[5..10, 200..203])],
     };
     let stored = [1, 9, 2, 1, 7, 0xe8, 7, 5, 5, 5, 0xbe, 1, 3, 100, 0];
-    assert_eq!(postcard::to_allocvec(&outline).unwrap(), stored);
+    assert_eq!(postcard::to_vec(&outline).unwrap(), stored);
     assert_eq!(postcard::from_bytes(&stored), Ok(outline));
 }

@@ -290,7 +290,7 @@ impl World {
     fn finish_cut(&mut self, bytes_max: u64, chance: u64) -> Option<Replica> {
         let (_, frozen, model) = self.cuts.pop_front()?;
         let export = frozen.export().unwrap();
-        let outline = postcard::to_allocvec(export.outline()).unwrap();
+        let outline = postcard::to_vec(export.outline()).unwrap();
         let outline: ShardOutline = postcard::from_bytes(&outline).unwrap();
         let listed = outline.logs.iter().flat_map(|log| {
             let live = log

@@ -289,7 +289,8 @@ async fn a_backup_of_a_later_version_is_refused_before_anything_is_written() -> 
     for field in ["\"format\": ", "\"feature_level\": "] {
         let later = rest[64..].replace(field, &format!("{field}9"));
         let sum = Sha256::digest(&later);
-        fs::write(&path, format!("{opening}: \"{sum:x}{later}"))?;
+        let sum = String::from_iter(sum.iter().map(|byte| format!("{byte:02x}")));
+        fs::write(&path, format!("{opening}: \"{sum}{later}"))?;
         let mut node = stored.assert_fails("use a later version").await?;
         // The disk still takes a new cluster, which it would not after the begin of a restore.
         node.unset("--restore-from");
