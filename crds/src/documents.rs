@@ -270,6 +270,15 @@ impl<'de> Visitor<'de> for NodeVisitor {
         Ok(Node::Int(value.into()))
     }
 
+    /// Kubernetes, too, reads a number beyond 64 bits as a fraction.
+    fn visit_i128<E>(self, value: i128) -> Result<Node, E> {
+        Ok(Node::Float(value as f64))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Node, E> {
+        Ok(Node::Float(value as f64))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Node, E> {
         Ok(Node::Float(value))
     }

@@ -1,7 +1,7 @@
 //! Unpacks the records of a batch. No input makes a decoder take much more memory than the limit.
 
 use std::fmt::Display;
-use std::io::{BufRead as _, Read};
+use std::io::{BufRead as _, ErrorKind, Read};
 
 use bytes::{Buf as _, Bytes};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
@@ -72,7 +72,11 @@ fn gzip(decoder: impl Read, mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, B
 fn lz4(packed: &[u8], mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, BatchError> {
     let mut decoder = lz4_flex::frame::FrameDecoder::new(packed);
     loop {
-        let block = decoder.fill_buf().map_err(|error| damaged("lz4", error))?;
+        let block = match decoder.fill_buf() {
+            // A stored frame may lack its end mark. Records that are missing are noticed later.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => &[],
+            block => block.map_err(|error| damaged("lz4", error))?,
+        };
         let length = block.len();
         if length == 0 {
             return Ok(out);

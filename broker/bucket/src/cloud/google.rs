@@ -29,6 +29,7 @@ pub(super) fn build(
     let store = builder
         .with_bucket_name(&target.bucket)
         .with_base_url(&target.endpoint)
+        .with_disable_bulk_delete(true)
         .with_retry(no_retries())
         .with_http_connector(transport)
         .build()
