@@ -45,9 +45,9 @@ fn find() -> Result<PathBuf> {
 /// # Errors
 /// When the binary is not there.
 pub fn workspace_binary(name: &str) -> Result<PathBuf> {
-    // Tests are in the directory `deps`, and binaries beside it.
+    // Tests are in `build/PACKAGE/HASH/out`, below the directory of the binaries.
     let own = env::current_exe()?;
-    let mut places = own.ancestors().skip(1).take(2).map(|dir| dir.join(name));
+    let mut places = own.ancestors().skip(1).take(5).map(|dir| dir.join(name));
     places
         .find(|path| path.is_file())
         .with_context(|| format!("no {name} beside {}", own.display()))

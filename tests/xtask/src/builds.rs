@@ -7,6 +7,7 @@
 //! dependencies of the clone that was built last. The first one starts with those of this program,
 //! which cargo has just compiled into the clone's own `target`.
 
+use std::ffi::OsStr;
 use std::fs::{self, DirEntry, File, FileTimes};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
@@ -103,7 +104,7 @@ fn share(from: &Path, to: &Path) -> Result<()> {
     let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
     // Link fingerprints first. A build that runs at the same time writes a fingerprint only after
     // the files that it describes.
-    entries.sort_by_key(|entry| entry.file_name() != ".fingerprint");
+    entries.sort_by_key(|entry| entry.file_name() != "fingerprint");
     for entry in entries {
         if is_shared(&entry) {
             let (path, target) = (entry.path(), to.join(entry.file_name()));
@@ -124,11 +125,11 @@ fn is_shared(entry: &DirEntry) -> bool {
     !NOT_SHARED.contains(&&*name) && !bare.starts_with(OWN) && name != CLONE
 }
 
-/// Compilers replace libraries and programs as a whole, so a hard link is as good as a copy. Cargo
-/// changes its own small files in place, so these are copied, with their modification times.
+/// Compilers replace libraries as a whole, so a hard link is as good as a copy. Cargo and build
+/// scripts change their files in place, so these are copied, with their modification times.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let in_deps = from.parent().is_some_and(|parent| parent.ends_with("deps"));
-    if in_deps && from.extension().is_none_or(|extension| extension != "d") {
+    let is_library = |extension: &OsStr| ["rlib", "rmeta", "so"].iter().any(|it| *it == extension);
+    if from.extension().is_some_and(is_library) {
         return fs::hard_link(from, to);
     }
     fs::copy(from, to)?;
@@ -156,27 +157,33 @@ mod tests {
         let (one, two) = (place.join("one"), place.join("two"));
         fs::create_dir_all(&one).unwrap();
         fs::create_dir_all(&two).unwrap();
-        write(&one.join("target/debug/deps/libclap-1.rlib"), "clap");
+        write(&one.join("target/debug/build/clap/1/out/a.rlib"), "clap");
         let first = directory(&place, &one).unwrap();
-        let clap = fs::read_to_string(first.join("debug/deps/libclap-1.rlib")).unwrap();
+        let clap = fs::read_to_string(first.join("debug/build/clap/1/out/a.rlib")).unwrap();
         assert_eq!(
             clap, "clap",
             "the first clone gets the dependencies of this program"
         );
-        write(&first.join("debug/deps/libserde-1.rlib"), "serde");
-        write(&first.join("debug/.fingerprint/serde-1/hash"), "1");
-        write(&first.join("debug/deps/libmillrace_node-2.rlib"), "node");
-        write(&first.join("debug/.fingerprint/millrace-node-2/hash"), "2");
+        write(&first.join("debug/build/serde/1/out/a.rlib"), "serde");
+        write(&first.join("debug/build/serde/1/fingerprint/hash"), "1");
+        write(
+            &first.join("debug/build/millrace-node/2/out/a.rlib"),
+            "node",
+        );
+        write(
+            &first.join("debug/build/millrace-node/2/fingerprint/hash"),
+            "2",
+        );
         write(&first.join("debug/incremental/serde/1"), "");
 
         let second = directory(&place, &two).unwrap();
 
         assert_ne!(first, second);
         let read = |path: &str| fs::read_to_string(second.join(path)).ok();
-        assert_eq!(read("debug/deps/libserde-1.rlib").unwrap(), "serde");
-        assert_eq!(read("debug/.fingerprint/serde-1/hash").unwrap(), "1");
-        assert_eq!(read("debug/deps/libmillrace_node-2.rlib"), None);
-        assert_eq!(read("debug/.fingerprint/millrace-node-2/hash"), None);
+        assert_eq!(read("debug/build/serde/1/out/a.rlib").unwrap(), "serde");
+        assert_eq!(read("debug/build/serde/1/fingerprint/hash").unwrap(), "1");
+        assert_eq!(read("debug/build/millrace-node/2/out/a.rlib"), None);
+        assert_eq!(read("debug/build/millrace-node/2/fingerprint/hash"), None);
         assert!(!second.join("debug/incremental").exists());
         assert_eq!(directory(&place, &two).unwrap(), second);
 
