@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use futures::future::join;
 use millrace_proto::membership::v1 as wire;
 use millrace_proto::membership::v1::membership_client::MembershipClient;
+use millrace_proto::v1;
 use millrace_server::Config;
 use millrace_server::config::{Meeting, Peering};
 use millrace_test_kit::ports;
@@ -28,6 +29,15 @@ async fn three_founders_are_ready_when_each_has_the_messages() {
         3
     );
     let id = cluster_id(&nodes[0]).await;
+    // Readiness waits only for the shards with messages.
+    eventually("the catalogue has three voters", || async {
+        let known = nodes[0].cluster().await.shards(v1::ShardsRequest {}).await;
+        let shards = known.map(|it| it.into_inner().shards).unwrap_or_default();
+        let catalogue = shards.iter().filter(|it| it.shard == 0 && !it.changing);
+        let members = catalogue.flat_map(|it| &it.members);
+        members.filter(|it| it.votes).count() == 3
+    })
+    .await;
 
     // The node that has restored loses its disk, and is started as before.
     fs::remove_dir_all(saved.bucket()).unwrap();
