@@ -23,7 +23,7 @@ const LICENCES: [&str; 9] = [
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// Crates of which other crates need different versions.
-const SEVERAL_VERSIONS: [&str; 23] = [
+const SEVERAL_VERSIONS: [&str; 28] = [
     "base64",
     "bit-vec",
     "bitflags",
@@ -31,17 +31,22 @@ const SEVERAL_VERSIONS: [&str; 23] = [
     "cpufeatures",
     "crypto-common",
     "digest",
-    "embedded-io",
     "getrandom",
+    "granit-parser",
     "hashbrown",
     "heck",
-    "itertools",
     "jiff",
     "jiff-core",
-    "md-5",
+    "lock_api",
     "ordered-float",
+    "parking_lot",
+    "parking_lot_core",
+    "proc-macro2-diagnostics",
     "rand",
     "rand_core",
+    "serde-saphyr",
+    "sha2",
+    "smallvec",
     "syn",
     "thiserror",
     "thiserror-impl",

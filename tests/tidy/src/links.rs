@@ -75,7 +75,9 @@ fn is_page(path: &str) -> bool {
 
 /// The targets of a page's links, without those to other sites.
 fn targets(page: &File) -> impl Iterator<Item = &str> {
-    let links = page.text.split("](").skip(1);
+    // Go's generic calls look like links.
+    let prose = page.text.split("```").step_by(2);
+    let links = prose.flat_map(|it| it.split("](").skip(1));
     let targets = links.filter_map(|rest| rest.split_once(')').map(|(target, _)| target));
     targets.filter(|target| !target.contains("://"))
 }
