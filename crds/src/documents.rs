@@ -12,7 +12,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 use serde_saphyr::options::{DuplicateKeyPolicy, MergeKeyPolicy};
-use serde_saphyr::{Options, Spanned};
+use serde_saphyr::{Location, Options, Spanned};
 use thiserror::Error;
 
 use crate::path::Path;
@@ -99,7 +99,7 @@ pub(crate) fn parse(yaml: &str) -> Result<Vec<Document>, DocumentError> {
                 message: explained(error.without_snippet()),
             }
         })?;
-    nodes.into_iter().map(document).collect()
+    nodes.into_iter().map(|it| document(it, yaml)).collect()
 }
 
 /// The library's text for a duplicate key advises programmers.
@@ -157,15 +157,16 @@ enum Node {
     Map(Vec<Entry>),
 }
 
-fn document(node: Spanned<Node>) -> Result<Document, DocumentError> {
+fn document(node: Spanned<Node>, yaml: &str) -> Result<Document, DocumentError> {
     let mut lines = BTreeMap::new();
     let line = node.referenced.line();
-    let value = json(node, &Path::root(), &mut lines)?;
+    let value = json(node, yaml, &Path::root(), &mut lines)?;
     Ok(Document { line, value, lines })
 }
 
 fn json(
     node: Spanned<Node>,
+    yaml: &str,
     at: &Path,
     lines: &mut BTreeMap<String, u64>,
 ) -> Result<Value, DocumentError> {
@@ -176,17 +177,20 @@ fn json(
         Node::Bool(value) => Value::Bool(value),
         Node::Int(value) => Value::Number(value),
         Node::Float(value) => float(value),
-        Node::Text(value) => Value::String(value),
+        Node::Text(value) => match padded_number(&value, node.defined, yaml) {
+            Some(number) => float(number),
+            None => Value::String(value),
+        },
         Node::List(items) => {
             let items = items.into_iter().enumerate();
-            let items = items.map(|(i, item)| json(item, &at.item(i), lines));
+            let items = items.map(|(i, item)| json(item, yaml, &at.item(i), lines));
             Value::Array(items.collect::<Result<_, _>>()?)
         }
         Node::Map(entries) => {
             let mut map = Map::new();
             for (key, value) in merged(entries, line)? {
                 let line = value.referenced.line();
-                let value = json(value, &at.field(&key), lines)?;
+                let value = json(value, yaml, &at.field(&key), lines)?;
                 if map.insert(key.clone(), value).is_some() {
                     let message = format!("duplicate key {key:?}, by a merge");
                     return Err(DocumentError { line, message });
@@ -218,6 +222,19 @@ fn merged(entries: Vec<Entry>, line: u64) -> Result<Vec<Entry>, DocumentError> {
         }
     }
     Ok(all)
+}
+
+/// Reads a plain `08` as a decimal number. The library takes it for text, since it is not octal.
+fn padded_number(text: &str, defined: Location, yaml: &str) -> Option<f64> {
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if !digits.starts_with('0') || !digits.bytes().all(|it| it.is_ascii_digit()) {
+        return None;
+    }
+    let offset = usize::try_from(defined.span().byte_offset()?).ok()?;
+    let (before, own) = yaml.split_at_checked(offset)?;
+    let word = before.split_whitespace().next_back().unwrap_or_default();
+    let is_plain = own.starts_with(text) && !word.contains(['!', '|', '>']);
+    text.parse().ok().filter(|_| is_plain)
 }
 
 /// Converts a float as `kubectl` does: Go prints `1e3` and `5.0` as the integers `1000` and `5`.
@@ -327,6 +344,15 @@ mod tests {
                 "i": 1.5, "j": "1",
             })
         );
+    }
+
+    #[test]
+    fn a_leading_zero_before_an_eight_or_nine_makes_no_text() {
+        assert_eq!(
+            value("ä: &n 08\nb: [-09, *n]\nc: '08'\nd: \"08\"\ne: !!str 08\nf: |-\n  08"),
+            json!({"ä": 8, "b": [-9, 8], "c": "08", "d": "08", "e": "08", "f": "08"})
+        );
+        assert_eq!(value("\u{feff}a: 08"), json!({"a": 8}));
     }
 
     #[test]
