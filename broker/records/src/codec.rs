@@ -1,7 +1,7 @@
 //! Unpacks the records of a batch. No input makes a decoder take much more memory than the limit.
 
 use std::fmt::Display;
-use std::io::{BufRead as _, ErrorKind, Read};
+use std::io::{BufRead as _, Read};
 
 use bytes::{Buf as _, Bytes};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
@@ -15,6 +15,8 @@ pub(crate) const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_BYTES: usize = SNAPPY_MAGIC.len() + 8;
 /// Three bytes of snappy unpack to 64 at most.
 const SNAPPY_RATIO_MAX: usize = 22;
+/// Header of an uncompressed block of no bytes, which the format of lz4 frames allows.
+const LZ4_EMPTY_BLOCK: [u8; 4] = [0, 0, 0, 0x80];
 /// The first buffer for unpacked records has this many times their compressed size.
 const USUAL_RATIO: usize = 2;
 
@@ -72,11 +74,7 @@ fn gzip(decoder: impl Read, mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, B
 fn lz4(packed: &[u8], mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, BatchError> {
     let mut decoder = lz4_flex::frame::FrameDecoder::new(packed);
     loop {
-        let block = match decoder.fill_buf() {
-            // A stored frame may lack its end mark. Records that are missing are noticed later.
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => &[],
-            block => block.map_err(|error| damaged("lz4", error))?,
-        };
+        let block = decoder.fill_buf().map_err(|error| damaged("lz4", error))?;
         let length = block.len();
         if length == 0 {
             return Ok(out);
@@ -86,6 +84,12 @@ fn lz4(packed: &[u8], mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, BatchEr
         }
         out.extend_from_slice(block);
         decoder.consume(length);
+        // The library refuses a frame that lacks its end mark or ends with an empty block, but
+        // stored batches have both. Records that are missing are noticed later.
+        let next = decoder.get_ref().first_chunk::<4>();
+        if next.is_none_or(|header| *header == LZ4_EMPTY_BLOCK) {
+            return Ok(out);
+        }
     }
 }
 

@@ -218,6 +218,20 @@ fn no_compression_unpacks_beyond_the_limit() {
 }
 
 #[test]
+fn an_lz4_frame_may_end_with_an_empty_block_or_no_end_mark_but_not_within_a_block() {
+    let ending_with = |end: &[u8]| {
+        let mut batch = packed(&[of_value(vec![1; 10])], PACKINGS[4]).to_vec();
+        batch.truncate(batch.len() - 4);
+        batch.extend(end);
+        convert(sealed(batch), LIMITS)
+    };
+    let whole = Ok(ending_with(&[0; 4]).unwrap());
+    assert_eq!(ending_with(&[0, 0, 0, 0x80, 0, 0, 0, 0]), whole);
+    assert_eq!(ending_with(&[]), whole);
+    assert!(ending_with(&[9, 0, 0, 0x80, 1]).is_err());
+}
+
+#[test]
 fn a_large_batch_is_cut_at_the_limits_of_a_native_one() {
     let counts = |records: &[Record]| {
         let parts = convert(plain(records).into(), LIMITS).unwrap();
