@@ -46,8 +46,9 @@ impl Control {
     /// When the URL is malformed, or the token has characters that are not allowed in a header.
     pub fn connect(options: impl Into<ClientOptions>, token: &str) -> Result<Self, Error> {
         let client = Client::connect(options)?.without_probes();
-        let authorization = MetadataValue::try_from(format!("Bearer {}", token.trim()));
-        let mut authorization = authorization.map_err(|_| {
+        // As bytes, since a header from a string must be ASCII.
+        let bearer = format!("Bearer {}", token.trim()).into_bytes();
+        let mut authorization = MetadataValue::<Ascii>::try_from(bearer).map_err(|_| {
             let text = "the control token has characters that a header cannot carry".to_owned();
             Error::local(
                 Error::INVALID_OPTION,
@@ -418,5 +419,12 @@ mod tests {
     async fn a_token_that_no_header_can_carry_is_refused() {
         let error = Control::connect("http://127.0.0.1:1", "a\nb").unwrap_err();
         assert_eq!(error.reason, Error::INVALID_OPTION);
+    }
+
+    #[tokio::test]
+    async fn a_token_need_not_be_ascii() {
+        let control = Control::connect("http://127.0.0.1:1", "grün").unwrap();
+        let sent = control.authorization.as_encoded_bytes();
+        assert_eq!(sent, "Bearer grün".as_bytes());
     }
 }

@@ -113,8 +113,9 @@ impl Token {
         if text.is_empty() {
             return Err(());
         }
-        let value = format!("Bearer {text}");
-        let mut authorization = MetadataValue::try_from(value).map_err(|_| ())?;
+        // As bytes, since a header from a string must be ASCII.
+        let value = format!("Bearer {text}").into_bytes();
+        let mut authorization = MetadataValue::<Ascii>::try_from(value).map_err(|_| ())?;
         authorization.set_sensitive(true);
         let renew_at = ends(text).map(|end| {
             let end = SystemTime::UNIX_EPOCH + Duration::from_secs(end);
@@ -212,5 +213,12 @@ mod tests {
         assert!((2_879..=3_420).contains(&after.as_secs()), "{after:?}");
         assert!(Token::new("secret", now).unwrap().renew_at.is_none());
         assert!(Token::new("", now).is_err());
+    }
+
+    #[test]
+    fn a_token_need_not_be_ascii() {
+        let token = Token::new("grün", SystemTime::now()).unwrap();
+        let sent = token.authorization.as_encoded_bytes();
+        assert_eq!(sent, "Bearer grün".as_bytes());
     }
 }

@@ -103,9 +103,9 @@ fn refused(status: &Status) -> Unanswered {
 
 /// Adds the bearer token, which every call to the control port needs.
 fn authorized<T>(message: T, token: &Token) -> Result<Request<T>, Unanswered> {
-    let bearer = MetadataValue::<Ascii>::try_from(format!("Bearer {}", token.reveal()));
-    let bearer =
-        bearer.map_err(|_| Unanswered("the token cannot be sent in a header".to_owned()))?;
+    let bearer = format!("Bearer {}", token.reveal()).into_bytes();
+    let bearer = MetadataValue::<Ascii>::try_from(bearer)
+        .map_err(|_| Unanswered("the token cannot be sent in a header".to_owned()))?;
     let mut request = Request::new(message);
     request.metadata_mut().insert("authorization", bearer);
     Ok(request)

@@ -105,7 +105,7 @@ impl PageUrl {
             .header("sec-fetch-site", "same-origin");
         let token = connection.token()?;
         if let Some(token) = &token {
-            request = request.header("authorization", format!("Bearer {token}"));
+            request = request.header("authorization", format!("Bearer {token}").into_bytes());
         }
         let request = request.body(Full::new(Bytes::from(form)));
         let request = request.map_err(|_| Failure::usage("the token is not one line of text"))?;

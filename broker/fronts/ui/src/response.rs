@@ -84,7 +84,7 @@ pub(crate) fn finish(link: &Link, reply: Reply, mut extra: ExtraHeaders) -> Resp
         headers.insert(name, HeaderValue::from_static(value));
     }
     for (name, value) in extra {
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::try_from(value.into_bytes()) {
             if name != "set-cookie" {
                 headers.remove(name);
             }

@@ -171,7 +171,7 @@ impl RegistryClient {
         let mut request =
             Request::get(url).header(ACCEPT, "application/vnd.schemaregistry.v1+json");
         if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
+            request = request.header(AUTHORIZATION, authorization.as_bytes());
         }
         let request = request.body(Vec::new());
         let request =
