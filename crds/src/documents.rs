@@ -151,6 +151,8 @@ enum Node {
     Null,
     Bool(bool),
     Int(Number),
+    /// An integer beyond 64 bits.
+    WideInt(f64),
     Float(f64),
     Text(String),
     List(Vec<Spanned<Node>>),
@@ -176,6 +178,7 @@ fn json(
         Node::Null => Value::Null,
         Node::Bool(value) => Value::Bool(value),
         Node::Int(value) => Value::Number(value),
+        Node::WideInt(value) => wide_int(node.defined, yaml).unwrap_or_else(|| float(value)),
         Node::Float(value) => float(value),
         Node::Text(value) => match padded_number(&value, node.defined, yaml) {
             Some(number) => float(number),
@@ -237,6 +240,15 @@ fn padded_number(text: &str, defined: Location, yaml: &str) -> Option<f64> {
     text.parse().ok().filter(|_| is_plain)
 }
 
+/// Reads a plain integer beyond 64 bits as a float if it is decimal, and otherwise as text: a long
+/// `0x1f…` is an id or a token.
+fn wide_int(defined: Location, yaml: &str) -> Option<Value> {
+    let offset = usize::try_from(defined.span().byte_offset()?).ok()?;
+    let is_end = |it: char| !it.is_ascii_alphanumeric() && !"+-_".contains(it);
+    let text = yaml.get(offset..)?.split(is_end).next()?;
+    (!text.is_empty()).then(|| text.parse().map_or_else(|_| text.into(), float))
+}
+
 /// Converts a float as `kubectl` does: Go prints `1e3` and `5.0` as the integers `1000` and `5`.
 fn float(value: f64) -> Value {
     /// From this value on, Go prints a float with an exponent.
@@ -287,13 +299,12 @@ impl<'de> Visitor<'de> for NodeVisitor {
         Ok(Node::Int(value.into()))
     }
 
-    /// Kubernetes, too, reads a number beyond 64 bits as a fraction.
     fn visit_i128<E>(self, value: i128) -> Result<Node, E> {
-        Ok(Node::Float(value as f64))
+        Ok(Node::WideInt(value as f64))
     }
 
     fn visit_u128<E>(self, value: u128) -> Result<Node, E> {
-        Ok(Node::Float(value as f64))
+        Ok(Node::WideInt(value as f64))
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Node, E> {
@@ -353,6 +364,14 @@ mod tests {
             json!({"ä": 8, "b": [-9, 8], "c": "08", "d": "08", "e": "08", "f": "08"})
         );
         assert_eq!(value("\u{feff}a: 08"), json!({"a": 8}));
+    }
+
+    #[test]
+    fn an_integer_beyond_64_bits_is_a_float_if_it_is_decimal_and_otherwise_text() {
+        assert_eq!(
+            value("a: [0x1ffffffffffffffff, 100000000000000000000]"),
+            json!({"a": ["0x1ffffffffffffffff", 1e20]})
+        );
     }
 
     #[test]
