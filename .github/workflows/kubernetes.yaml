@@ -23,5 +23,5 @@ jobs:
           cache: false
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install --no-self-update
-      - run: go install sigs.k8s.io/kind@v0.32.0
+      - run: go install sigs.k8s.io/kind@v0.33.0
       - run: cargo xtask demo --kubernetes --driver kind
