@@ -127,6 +127,8 @@ fn options() -> Options {
             max_anchors: ANCHORS_MAX,
             max_aliases: ANCHORS_MAX,
             max_recorded_anchor_events: REPLAYED_MAX,
+            // Many queues share one anchor, and what the aliases expand to has its own bound.
+            enforce_alias_anchor_ratio: false,
         },
         alias_limits: serde_saphyr::alias_limits! {
             max_total_replayed_events: REPLAYED_MAX,
@@ -418,6 +420,12 @@ mod tests {
         ] {
             assert!(parse(yaml).is_err(), "{yaml}");
         }
+    }
+
+    #[test]
+    fn a_thousand_objects_can_share_one_anchor() {
+        let yaml = format!("- &x {{b: 1}}\n{}", "- *x\n".repeat(999));
+        assert_eq!(value(&yaml), json!(vec![json!({ "b": 1 }); 1000]));
     }
 
     #[test]
