@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::Broker;
 use crate::base::refusals::{draining, not_yet};
+use crate::disk::bodies::is_dense;
 use crate::model::requests::{Isolation, Position, Read, ReadAnswer, Record};
 use crate::shards::placement::load::work_of_read;
 use crate::view::logs::Extent;
@@ -69,8 +70,7 @@ impl Broker {
                 Err(ReadError::Discarded { .. }) => Default::default(),
                 Err(error) => return Err(bodies.unreadable(&error)),
             };
-            let is_dense = |last: &StoredRecord| from.until(last.offset) < found.len() as u64;
-            if !found.last().is_none_or(is_dense) {
+            if !is_dense(from, &found) {
                 let start = self.explain_gaps((shard, log), from, &mut found).await?;
                 extent.start = extent.start.max(start.unwrap_or_default());
             } else if found.is_empty() && from < extent.end {

@@ -43,6 +43,11 @@ pub(crate) struct Bodies {
     damage: Damage,
 }
 
+/// True if a read from `from` on has passed no offset before its last record.
+pub(crate) fn is_dense(from: Offset, found: &[StoredRecord]) -> bool {
+    (found.last()).is_none_or(|last| from.until(last.offset) < found.len() as u64)
+}
+
 impl Bodies {
     /// Reads from this replica, with the node's limit of concurrent reads. Damage is reported to
     /// the slot of the shard.

@@ -214,6 +214,45 @@ fn a_queue_that_is_full_from_the_start_counts_what_it_misses() {
 }
 
 #[test]
+fn messages_that_are_trimmed_during_a_read_count_as_missed() {
+    // Several queues in a shard share one read.
+    for count in [1, 12] {
+        World::new(60).live(move |host: TestHost, broker| async move {
+            declare_topic(&host, &broker).await;
+            let small = |number| {
+                queue_with(&name(number), |queue| {
+                    queue.limits.messages_max = Some(2);
+                    queue.bindings.push(binding(TOPIC, "#"));
+                })
+            };
+            change(&broker, (0..count).map(small).collect()).await;
+            for number in 0..10 {
+                publish(&broker, &number.to_string(), "").await;
+            }
+            host.sleep(SECOND).await;
+            let short = topic_with(TOPIC, 1, |spec| spec.messages_max = Some(1));
+            change(&broker, vec![short]).await;
+
+            // The pumps keep the extent from before the trim, and read the store after it.
+            let view = broker.catalogue().borrow().clone();
+            let (shard, log) = view.require_partition(&address(TOPIC), 0).unwrap();
+            let logs = &broker.core.catalogue.logs;
+            let untrimmed = *logs.extent(log).unwrap().borrow();
+            assert_eq!(untrimmed.start, Offset::default());
+            logs.remove(log);
+            logs.add_partition(shard, log, untrimmed);
+
+            for number in 0..count {
+                let (mut got, _) = taken(&host, &broker, &name(number)).await;
+                got.extend(taken(&host, &broker, &name(number)).await.0);
+                assert_eq!(got, ["0", "1", "8", "9"]);
+            }
+            assert_eq!(broker.core.figures.missed_messages.get(), 6 * count as u64);
+        });
+    }
+}
+
+#[test]
 fn a_queue_of_another_namespace_gets_copies_only_while_the_topic_allows_it() {
     const SUBSCRIBER: &str = "queue/billing/events";
     let allowing = |namespace: &str| {

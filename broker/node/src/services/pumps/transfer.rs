@@ -395,6 +395,9 @@ impl Reading<'_> {
             if messages.is_empty() && is_gap.await.map_err(|it| PumpEnd::refused(&it))? {
                 return Ok(PartitionRead::Gap(extent.end));
             }
+            let place = (bodies.shard(), self.partition);
+            let trimmed = self.pumps.trimmed_below(place, from, &messages).await;
+            extent.start = (extent.start).max(trimmed.map_err(|it| PumpEnd::refused(&it))?);
         }
         Ok(PartitionRead::Messages {
             first: extent.start,

@@ -226,11 +226,12 @@ impl Core {
             let text = format!("partition {partition} has changed during the read");
             return Err(not_yet(text));
         }
+        let trimmed = self.trimmed_below((shard, partition), from, &found).await?;
         let messages = found.into_iter();
         let messages =
             messages.map(|record| (record.offset, record.stored_at, record.message.to_vec()));
         Ok(TimedRecords {
-            first: extent.start,
+            first: extent.start.max(trimmed),
             end: extent.end,
             messages: messages.collect(),
         })

@@ -4,15 +4,17 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::Shard;
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
+use millrace_engine::{Partition, Shard};
+use millrace_storage::StoredRecord;
 use millrace_types::{LogId, Offset, Refusal, ShardId};
 
 use super::Core;
 use crate::base::options::{ANSWER_WAIT_MAX, ASK_WAIT_MAX};
 use crate::base::refusals::unanswered;
 use crate::base::reply::{Pending, Reply};
+use crate::disk::bodies::is_dense;
 use crate::shards::calls::current;
 use crate::shards::worker::input::{Caller, Input, Proposal};
 
@@ -104,6 +106,22 @@ impl Core {
     ) -> Result<bool, Refusal> {
         let is_gap = move |it: &Shard| it.partition(log).is_some_and(|it| it.is_gap(&offsets));
         self.ask(shard, is_gap).await
+    }
+
+    /// The offset below which a partition was trimmed when a read from `from` on found these
+    /// records; 0 if they have no gap. A read passes over trimmed messages as it does over those
+    /// that compaction has removed, and the published extent can be older than the trim.
+    pub(crate) async fn trimmed_below(
+        &self,
+        (shard, log): (ShardId, LogId),
+        from: Offset,
+        found: &[StoredRecord],
+    ) -> Result<Offset, Refusal> {
+        if is_dense(from, found) {
+            return Ok(Offset::default());
+        }
+        let first = move |it: &Shard| it.partition(log).map(Partition::first);
+        Ok(self.ask(shard, first).await?.unwrap_or_default())
     }
 
     /// Waits for the answer of a worker, but not for a worker that hangs.
