@@ -230,7 +230,14 @@ impl Conversation {
             Some(Source::Inbox) => {
                 self.session.acknowledge(ack.packet_id);
             }
-            Some(Source::Shared(lease)) => self.traffic.members.settle(lease, ack.reason),
+            Some(Source::Shared(lease)) => {
+                let (members, requests) = (&mut self.traffic.members, &mut self.traffic.requests);
+                let group = members.group_held_by(&lease);
+                match group.is_some_and(|it| requests.will_subscribe(it)) {
+                    true => requests.call(SessionCall::Settle(lease, ack.reason), 0),
+                    false => members.settle(lease, ack.reason),
+                }
+            }
             Some(Source::Live) => self.traffic.retained.acknowledge(ack.packet_id),
             None => {}
         }
@@ -269,6 +276,10 @@ impl Conversation {
             }
             SessionCall::Forget(packet_id) => {
                 drop(self.session.release(packet_id));
+                return Ok(());
+            }
+            SessionCall::Settle(lease, reason) => {
+                self.traffic.members.settle(lease, reason);
                 return Ok(());
             }
             SessionCall::Release(packet_id) => {

@@ -96,6 +96,13 @@ impl Members {
         Poll::Pending
     }
 
+    /// The filter of a member of `$share` whose only open message this is. The group of such a
+    /// member can end with the PUBACK.
+    pub(super) fn group_held_by(&self, lease: &Lease) -> Option<&str> {
+        let member = self.all.iter().find(|it| it.number == lease.member)?;
+        Some(member.text.as_str()).filter(|it| member.open == 1 && it.starts_with("$share/"))
+    }
+
     /// Takes the client's PUBACK. A message that the client refuses becomes a dead letter.
     pub(super) fn settle(&mut self, lease: Lease, reason: ReasonCode) {
         if let Some(member) = self.all.iter_mut().find(|it| it.number == lease.member) {

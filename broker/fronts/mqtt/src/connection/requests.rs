@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::aliases::InboundAliases;
 use super::client::Client;
+use super::members::Lease;
 use super::output::Output;
 use super::replies::{Confirm, RECEIVE_MAX, Replies, Ticket};
 use crate::fault::{Fault, is_denied};
@@ -52,6 +53,8 @@ pub(super) enum SessionCall {
     /// Frees the id of a refused publish, for which no PUBREL comes. The session may have it from
     /// an earlier connection, and would take the next message with it for a repeat.
     Forget(u16),
+    /// A PUBACK that has to follow a SUBSCRIBE, which keeps the group and its backlog.
+    Settle(Lease, ReasonCode),
 }
 
 enum Request {
@@ -146,6 +149,14 @@ impl Requests {
 
     pub(super) fn call(&mut self, call: SessionCall, bytes: usize) {
         self.push(Request::Session(call), bytes);
+    }
+
+    /// True if a SUBSCRIBE with this filter waits.
+    pub(super) fn will_subscribe(&self, filter: &str) -> bool {
+        self.waiting.iter().any(|(request, _)| {
+            matches!(request, Request::Session(SessionCall::Subscribe(it))
+                if it.filters.iter().any(|asked| asked.filter == filter))
+        })
     }
 
     /// Takes back the call that `advance` has just returned. Later requests wait behind it.

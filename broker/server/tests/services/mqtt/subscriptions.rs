@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_cluster::{Caller, ConnectClient, LiveOptions, SessionStart};
-use millrace_mqtt::packet::{RetainHandling, SubscribeFilter};
+use millrace_mqtt::packet::{RetainHandling, Subscribe, SubscribeFilter};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode};
 
@@ -247,6 +247,37 @@ async fn a_member_that_has_unsubscribed_takes_no_more_and_finishes_what_it_has()
     busy.ping().await;
     writer.publish(message_at("a", "last", AtLeastOnce)).await;
     assert_eq!(busy.receive().await.payload, "last");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_subscribes_again_before_its_last_puback_keeps_the_backlog() {
+    let ((_node, address), filter) = (node().await, "$share/g/a");
+    let mut writer = Device::connect(address, clean("writer")).await;
+    let mut worker = Device::connect(address, clean("worker")).await;
+    worker.subscribe(filter, AtLeastOnce).await;
+    writer.publish(message_at("a", "open", AtLeastOnce)).await;
+    let open = worker.message().await;
+    worker.unsubscribe(&[filter]).await;
+    writer.publish(message_at("a", "waits", AtLeastOnce)).await;
+
+    let subscribe = Packet::Subscribe(Subscribe {
+        packet_id: 9,
+        filters: vec![SubscribeFilter::new(filter, AtLeastOnce)],
+        ..Subscribe::default()
+    });
+    let puback = Packet::PubAck(ack(open.packet_id));
+    worker.send([subscribe, puback]).await;
+
+    assert!(matches!(worker.next().await, Some(Packet::SubAck(_))));
+    writer.publish(message_at("a", "last", AtLeastOnce)).await;
+    assert_eq!(worker.receive().await.payload, "waits");
+    assert_eq!(worker.receive().await.payload, "last");
+    // The PUBACK has taken effect: a member that joins later does not get that message.
+    let mut other = Device::connect(address, clean("other")).await;
+    other.subscribe(filter, AtLeastOnce).await;
+    worker.leave(ReasonCode::Success).await;
+    writer.publish(message_at("a", "next", AtLeastOnce)).await;
+    assert_eq!(other.receive().await.payload, "next");
 }
 
 #[tokio::test(flavor = "multi_thread")]
