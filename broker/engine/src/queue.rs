@@ -312,6 +312,10 @@ impl Queue {
             && new > old
         {
             self.ledger.postpone_expiries(new - old);
+            // A later expiry could end the protection of a message that a restore keeps.
+            if self.kept_since.is_none() {
+                self.ledger.postpone_overdue(new - old);
+            }
         }
         self.spec = Arc::clone(&configuration.spec);
         self.dead_letters = configuration.dead_letters;

@@ -194,6 +194,29 @@ fn a_longer_time_to_live_saves_the_backlog_of_a_queue_that_asks_for_it() {
 }
 
 #[test]
+fn a_longer_time_to_live_saves_messages_that_are_overdue_after_an_outage() {
+    let lasting = |ttl_ms| QueueRules {
+        ttl_ms: Some(ttl_ms),
+        prolongs: true,
+        ..QueueRules::default()
+    };
+    let mut machine = Machine::with(lasting(HOUR));
+    machine.publish(Mark::default());
+    machine.start_a_day_ahead();
+    machine.pass(1);
+    assert_eq!(machine.counts(), (1, 1));
+
+    let spec = QueueSpec {
+        rules: lasting(2 * DAY),
+        ..queue_spec()
+    };
+    machine.apply(configure(QUEUE, "queue/test/jobs", 2, spec));
+    machine.pass(1);
+
+    assert_eq!((machine.counts(), machine.take()), ((0, 1), vec![0]));
+}
+
+#[test]
 fn a_retry_queue_passes_its_messages_on_at_once_after_an_outage() {
     for (buries_overdue, right) in [(false, (1, 0)), (true, (0, 1))] {
         let mut machine = Machine::with(QueueRules {

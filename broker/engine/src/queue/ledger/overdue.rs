@@ -88,6 +88,13 @@ impl Ledger {
         }
     }
 
+    /// Lets each overdue message live this much longer.
+    pub(crate) fn postpone_overdue(&mut self, millis: u64) {
+        if let Some(aside) = &mut self.aside {
+            aside.overdue.postpone(millis);
+        }
+    }
+
     /// An overdue message that expires within these times.
     pub(crate) fn overdue_within(&self, times: RangeInclusive<Wall>) -> Option<Offset> {
         let (at, first) = self.aside.as_ref()?.overdue.first_from(*times.start())?;
