@@ -8,8 +8,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    BACKUP_LEVEL, BALANCE_LEVEL, DELETED_OUTBOX_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
-    LONG_TRANSACTIONS_LEVEL, LogId, LogIndex, Offset, RETAINED_LEVEL, RULES_LEVEL,
+    BACKUP_LEVEL, BALANCE_LEVEL, DELETED_OUTBOX_LEVEL, DedupKey, EMPTY_SHARD_LEVEL, GROUPS_LEVEL,
+    LIVE_LEVEL, LONG_TRANSACTIONS_LEVEL, LogId, LogIndex, Offset, RETAINED_LEVEL, RULES_LEVEL,
     SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId, SessionLimits, ShardId, Stamp,
     TRANSACTIONS_LEVEL,
 };
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
 use crate::balance::Balances;
-use crate::chunks::Chunks;
+use crate::chunks::{ChunkSet, Chunks};
 use crate::client_sessions::{ClientTable, RetainedBacklogs, SessionCopies, StoredClients};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
@@ -68,6 +68,8 @@ pub struct FrozenShard {
     pub(super) participations: StoredParticipations,
     #[serde(skip)]
     pub(super) has_long_transactions: bool,
+    #[serde(skip)]
+    pub(super) imported_transactions: ChunkSet<DedupKey>,
     #[serde(skip)]
     pub(super) later_runs: RunBlocks,
     #[serde(skip)]
@@ -125,6 +127,7 @@ numbered! { struct FrozenShard {
     501: participations since TRANSACTIONS_LEVEL,
     502: has_long_transactions since LONG_TRANSACTIONS_LEVEL,
     503: later_runs since LONG_TRANSACTIONS_LEVEL,
+    504: imported_transactions since COPIES_LEVEL,
     600: links since LINKS_LEVEL,
     700: balances since BALANCE_LEVEL,
     860: deleted since DELETED_OUTBOX_LEVEL,
@@ -175,6 +178,7 @@ impl FrozenShard {
         shard.schedule_producers();
         shard.groups = GroupTable::thaw(self.groups);
         shard.transactions = TransactionTable::thaw(&self.transactions, self.has_long_transactions);
+        shard.transactions.imported = self.imported_transactions;
         shard.participations = Participations::thaw(self.participations);
         shard.later_runs = LaterRuns::thaw(self.later_runs);
         shard.restore_pending_cursors();

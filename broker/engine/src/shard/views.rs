@@ -187,6 +187,7 @@ impl Shard {
             transactions: self.transactions.freeze(),
             participations: self.participations.freeze(),
             has_long_transactions: self.transactions.is_upgraded(),
+            imported_transactions: self.transactions.imported.clone(),
             later_runs: self.later_runs.freeze(),
             clients: self.clients.freeze(),
             client_limits: self.clients.limits.clone(),

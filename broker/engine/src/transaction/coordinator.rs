@@ -14,11 +14,11 @@ use super::TransactionStage::{Finished, Finishing, Open};
 use super::fault::LimitUse;
 use super::idle::IdleIds;
 use super::{
-    Decision, Enlisting, Enlistment, EpochRule, LONG_TIMEOUT_MS_MAX,
+    Decision, EPOCH_MAX, Enlisting, Enlistment, EpochRule, LONG_TIMEOUT_MS_MAX,
     NAMESPACE_TRANSACTION_BYTES_MAX, ProducerEpoch, TIMEOUT_MS_MAX, Ticket, Transaction,
     TransactionChange, TransactionFault, TransactionOutcome,
 };
-use crate::chunks::Chunks;
+use crate::chunks::{ChunkSet, Chunks};
 use crate::group::GroupName;
 use crate::outcome::{Effect, Outcome};
 use crate::shard::{Changes, NUMBERS_PER_MS};
@@ -44,6 +44,8 @@ pub(crate) struct StoredTransactions {
 pub struct TransactionTable {
     stored: StoredTransactions,
     is_upgraded: bool,
+    /// The ids whose producer id comes from another cluster, which can still give out its epochs.
+    pub(crate) imported: ChunkSet<DedupKey>,
     deadlines: BTreeSet<(Elapsed, DedupKey)>,
     unfinished: BTreeSet<DedupKey>,
     namespaces: BTreeMap<String, NamespaceIds>,
@@ -95,6 +97,9 @@ impl TransactionTable {
     /// The refusal that the command would get.
     pub fn enlisted(&self, new: &Enlistment) -> Result<Option<TransactionOutcome>, Refusal> {
         let known = self.of_producer(&new.id)?;
+        if self.has_started_elsewhere(known, new) {
+            return Ok(None);
+        }
         known.check_producer(new.producer)?;
         let has_all = known.stage == Open
             && new.participants.is_subset(&known.participants)
@@ -114,7 +119,7 @@ impl TransactionTable {
         at: Stamp,
         changes: &mut Changes,
     ) -> Result<Outcome, Refusal> {
-        let (next, outcome) = match change {
+        let (mut next, mut outcome) = match change {
             TransactionChange::Init {
                 id,
                 timeout_ms,
@@ -127,7 +132,10 @@ impl TransactionTable {
                 };
                 self.init(Transaction::new(id, ticket, *timeout_ms, at), *known)?
             }
-            TransactionChange::Enlist(new) => self.enlist(new, at)?,
+            TransactionChange::Enlist(new) => {
+                self.adopt(new, changes);
+                self.enlist(new, at)?
+            }
             TransactionChange::End {
                 id,
                 producer,
@@ -152,6 +160,8 @@ impl TransactionTable {
                 return Ok(Outcome::Done);
             }
         };
+        self.replace_imported_producer(&mut next);
+        outcome.producer = next.producer;
         self.store(next, changes);
         Ok(Outcome::Transaction(outcome))
     }
@@ -178,8 +188,11 @@ impl TransactionTable {
         for key in due {
             let open = self.get(key).filter(|it| it.stage == Open);
             match open.and_then(|it| self.abort(it.ticket).ok()) {
-                Some((next, _)) => self.store(next, changes),
-                None => self.remove(key),
+                Some((mut next, _)) => {
+                    self.replace_imported_producer(&mut next);
+                    self.store(next, changes);
+                }
+                None => self.forget(key),
             }
         }
     }
@@ -192,6 +205,7 @@ impl TransactionTable {
     /// Aborts the open transactions after a restore. All producers get new ids, because lost
     /// entries may have given away any later epoch.
     pub(crate) fn begin_anew(&mut self, at: Wall, changes: &mut Changes) {
+        self.imported = ChunkSet::new();
         for mut next in self.after(None).cloned().collect::<Vec<_>>() {
             let origin = format!("{} at {}", next.producer.id, at.as_millis());
             next.producer = ProducerEpoch::derived(&origin);
@@ -220,6 +234,7 @@ impl TransactionTable {
         };
         if next.stage == Open {
             next.decide(Decision::Abort, EpochRule::Raise);
+            next.change_producer_id();
         }
         if let Finishing(decision) = next.stage {
             next.stage = Finished(decision);
@@ -228,6 +243,7 @@ impl TransactionTable {
         let is_used = own.is_some_and(|it| it.is_unfinished() || it.began > next.began);
         let capacity = self.check_capacity(&next, NAMESPACE_TRANSACTION_BYTES_MAX / 2);
         if !is_used && capacity.is_ok() {
+            self.imported.add(ticket.key);
             self.insert(Arc::new(next));
         }
     }
@@ -272,7 +288,7 @@ impl TransactionTable {
             next.timeout_ms = timeout_ms;
         } else {
             if let Err(refusal) = self.check_capacity(&next, NAMESPACE_TRANSACTION_BYTES_MAX / 2) {
-                self.remove(self.evictable(&next).ok_or(refusal)?);
+                self.forget(self.evictable(&next).ok_or(refusal)?);
             }
             next.previous = known;
         }
@@ -293,6 +309,37 @@ impl TransactionTable {
         let all = all.filter(|it| it.idle.oldest().is_some());
         let ids = own.or_else(|| all.max_by_key(|it| it.bytes))?;
         ids.idle.least_needed()
+    }
+
+    /// True if the other cluster has given this producer a later epoch of an imported id.
+    fn has_started_elsewhere(&self, known: &Transaction, new: &Enlistment) -> bool {
+        new.producer.id == known.producer.id
+            && (known.producer.epoch.saturating_add(1)..=EPOCH_MAX).contains(&new.producer.epoch)
+            && new.how == Enlisting::Add
+            && self.imported.contains_key(&known.ticket.key)
+    }
+
+    /// Lets such a producer fence the present one, as if it had started here.
+    fn adopt(&mut self, new: &Enlistment, changes: &mut Changes) {
+        let known = self.of_producer(&new.id).ok();
+        if let Some(known) = known.filter(|it| self.has_started_elsewhere(it, new)) {
+            let mut next = known.clone();
+            (next.producer, next.previous) = (new.producer, None);
+            if next.stage == Open {
+                next.decide(Decision::Abort, EpochRule::Keep);
+            }
+            self.store(next, changes);
+        }
+    }
+
+    /// Changes an imported producer id at the first raise of its epoch. If both clusters gave out
+    /// the same epoch, the batches of one producer would count as repeats of the other's.
+    fn replace_imported_producer(&mut self, next: &mut Transaction) {
+        let key = next.ticket.key;
+        let is_raised = self.get(key).is_some_and(|it| it.producer != next.producer);
+        if is_raised && self.imported.remove(&key).is_some() {
+            next.change_producer_id();
+        }
     }
 
     fn enlist(&self, new: &Enlistment, at: Stamp) -> ChangedTransaction {
@@ -366,6 +413,12 @@ impl TransactionTable {
         self.deadlines.extend(next.deadline().map(|at| (at, key)));
         self.stored.serial = self.stored.serial.max(next.ticket.serial);
         self.stored.by_key.insert(key, next);
+    }
+
+    /// Removes an id for good.
+    fn forget(&mut self, key: DedupKey) {
+        self.imported.remove(&key);
+        self.remove(key);
     }
 
     fn remove(&mut self, key: DedupKey) {

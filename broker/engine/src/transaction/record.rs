@@ -238,6 +238,13 @@ impl Transaction {
         Ok(self.outcome())
     }
 
+    /// Takes a producer id that only this cluster gives out. The epoch stays, since a client can
+    /// take epoch 0 for a transactional id that was never used.
+    pub(super) fn change_producer_id(&mut self) {
+        let origin = format!("{} until {}", self.producer.id, self.ticket.serial);
+        self.producer.id = ProducerEpoch::derived(&origin).id;
+    }
+
     fn raise(&mut self) {
         self.previous = Some(self.producer);
         self.producer = self.producer.next();

@@ -1,6 +1,7 @@
 //! Transactions in one shard, which is both coordinator and participant, and their stored form.
 
 mod coordinator;
+mod imported;
 mod long;
 mod participant;
 

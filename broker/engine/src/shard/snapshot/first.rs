@@ -44,6 +44,7 @@ pub(super) fn frozen(bytes: &[u8]) -> crate::codec::Read<'_, FrozenShard> {
         transactions: Default::default(),
         participations: Default::default(),
         has_long_transactions: false,
+        imported_transactions: Default::default(),
         later_runs: Default::default(),
         semantics: crate::Semantics::Legacy,
         hold: crate::HoldStage::Never,

@@ -30,7 +30,7 @@ const OF_SHARDS: [Treatment; 7] = [
     (
         "describes this shard, and nothing of its clients",
         "id applied stamp configured leaders detaching semantics guard has_long_transactions \
-         cuts hold first_offset links balances copies session_copies",
+         imported_transactions cuts hold first_offset links balances copies session_copies",
     ),
 ];
 

@@ -308,6 +308,49 @@ fn a_transactional_producer_ends_its_transaction_and_goes_on_after_a_planned_pro
 }
 
 #[test]
+fn producers_that_start_at_both_sides_after_a_promotion_never_share_an_epoch() {
+    sites(31, |east, west| async move {
+        west.follows().await;
+        let (old, new) = (east.broker(), west.broker());
+        let ids = ["restarts", "commits", "late"].map(|it| GroupName::new("shop", it).unwrap());
+        let mut running = Vec::new();
+        for id in &ids {
+            running.push(old.init_producer(id, 600_000, None).await.unwrap());
+        }
+        west.takes_over().await;
+        let mut strays = Vec::new();
+        for id in &ids {
+            strays.push(old.init_producer(id, 600_000, None).await.unwrap());
+        }
+        let begin = |at: usize, producer| {
+            let topic = vec![Participant::Partition(address(TOPIC), 0)];
+            new.enlist(&ids[at], producer, topic, Enlisting::Add)
+        };
+
+        let restarted = new.init_producer(&ids[0], 600_000, None).await.unwrap();
+        begin(1, running[1]).await.unwrap();
+        let commit = new.end_transaction(&ids[1], running[1], Decision::Commit, EpochRule::Raise);
+        for (at, own) in [(0, restarted), (1, commit.await.unwrap())] {
+            assert_ne!(own, strays[at]);
+            assert!(begin(at, strays[at]).await.is_err());
+            begin(at, own).await.unwrap();
+        }
+
+        // The latest start has been at the old side, so that producer goes on.
+        let aborted = begin(2, running[2]).await.unwrap();
+        assert_ne!(begin(2, strays[2]).await.unwrap(), aborted);
+        let fenced = begin(2, running[2]).await.unwrap_err();
+        assert_eq!(
+            TransactionFault::of(&fenced),
+            Some(TransactionFault::Fenced)
+        );
+        let stray = old.init_producer(&ids[2], 600_000, None).await.unwrap();
+        let own = new.init_producer(&ids[2], 600_000, None).await.unwrap();
+        assert_ne!(own, stray);
+    });
+}
+
+#[test]
 fn a_planned_promotion_aborts_a_transaction_that_has_only_offsets() {
     sites(30, |east, west| async move {
         west.follows().await;
