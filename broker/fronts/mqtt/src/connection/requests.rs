@@ -1,9 +1,11 @@
 //! Carries out a client's publishes, releases and changes of subscriptions in their order.
 //!
 //! Publishes are pipelined. While one waits for the cluster, later requests wait here, so that the
-//! client's acknowledgements and pings can still be read: they may free what it waits for.
+//! client's acknowledgements and pings can still be read: they may free what it waits for. So may a
+//! subscription, which therefore waits only for a few seconds.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
@@ -19,7 +21,7 @@ use millrace_cluster::{
 use millrace_front::{Purpose, Reservation};
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Qos, Refusal, SUBJECT_BYTES_MAX};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::aliases::InboundAliases;
 use super::client::Client;
@@ -36,6 +38,8 @@ const WAITING_MAX: usize = 2 * RECEIVE_MAX as usize;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Pause before a postponed call is due again.
 const POSTPONED_FOR: Duration = Duration::from_secs(1);
+/// Changes of subscriptions pass the publishes before them after this time.
+const PASS_AFTER: Duration = Duration::from_secs(3);
 
 /// Where the ids of the client's publishes with QoS 2 are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +68,16 @@ enum Request {
     Session(SessionCall),
 }
 
+impl Request {
+    const fn may_pass(&self) -> bool {
+        use SessionCall::{Settle, Subscribe, Unsubscribe};
+        matches!(
+            self,
+            Self::Session(Subscribe(_) | Unsubscribe(_) | Settle(..))
+        )
+    }
+}
+
 /// The result of a publish's first step, after which it keeps its place in order.
 enum Admitted {
     Sent(Ticket, Confirm, Option<Reservation>),
@@ -78,6 +92,8 @@ pub(super) struct Requests {
     waiting: VecDeque<(Request, usize)>,
     waiting_bytes: usize,
     admitting: Option<BoxFuture<'static, (Publisher, Admitted)>>,
+    /// Ends when the waiting requests that may pass publishes do so.
+    patience: Option<Pin<Box<Sleep>>>,
     publisher: Publisher,
     pub(super) replies: Replies,
     aliases: InboundAliases,
@@ -96,6 +112,7 @@ impl Requests {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
             admitting: None,
+            patience: None,
             publisher: None,
             replies: Replies::default(),
             aliases: InboundAliases::default(),
@@ -148,6 +165,9 @@ impl Requests {
     }
 
     pub(super) fn call(&mut self, call: SessionCall, bytes: usize) {
+        if !self.waiting.iter().any(|it| it.0.may_pass()) {
+            self.patience = Some(Box::pin(sleep(PASS_AFTER)));
+        }
         self.push(Request::Session(call), bytes);
     }
 
@@ -191,7 +211,7 @@ impl Requests {
                     if !self.has_room() && client.waits_for_quota.load(Relaxed) {
                         self.make_room(client);
                     }
-                    return Ok(None);
+                    return Ok(self.take_passing(context, client));
                 };
                 (self.publisher, self.admitting) = (publisher, None);
                 match admitted {
@@ -203,7 +223,7 @@ impl Requests {
                 continue;
             }
             let Some((request, bytes)) = self.take_next() else {
-                return Ok(None);
+                return Ok(self.take_passing(context, client));
             };
             match request {
                 Request::Publish(publish, read_at) => {
@@ -264,6 +284,22 @@ impl Requests {
     fn push(&mut self, request: Request, bytes: usize) {
         self.waiting_bytes += bytes;
         self.waiting.push_back((request, bytes));
+    }
+
+    /// The first change of subscriptions, once these have waited long enough.
+    fn take_passing(&mut self, context: &mut Context<'_>, client: &Client) -> Option<SessionCall> {
+        if self.patience.as_mut()?.poll_unpin(context).is_pending() {
+            return None;
+        }
+        let first = self.waiting.iter().position(|it| it.0.may_pass());
+        let Some((Request::Session(call), bytes)) = first.and_then(|at| self.waiting.remove(at))
+        else {
+            self.patience = None;
+            return None;
+        };
+        self.waiting_bytes -= bytes;
+        client.link.consumed(bytes);
+        Some(call)
     }
 
     fn take_next(&mut self) -> Option<(Request, usize)> {

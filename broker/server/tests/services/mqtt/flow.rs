@@ -222,4 +222,6 @@ async fn a_full_disk_makes_no_publisher_repeat_what_subscribers_have() {
         older.ping().await;
     }
     reader.ping().await;
+    // A subscription may free the disk, so it passes the publishes that wait.
+    older.subscribe("b", AtLeastOnce).await;
 }

@@ -117,6 +117,38 @@ async fn a_connection_ends_when_its_pings_cannot_be_read_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_older_worker_that_publishes_before_it_subscribes_frees_the_quota() {
+    let (node, address) = limited_node().await;
+    let mut absent = Device::connect(address, lasting("absent")).await;
+    absent.subscribe("$share/g/jobs", AtLeastOnce).await;
+    absent.leave(ReasonCode::Success).await;
+    let mut sender = Device::connect(address, clean("sender")).await;
+    let large = |topic| message_at(topic, &"x".repeat(6_000), AtLeastOnce);
+    assert!(!sender.publish(large("jobs")).await.is_failure());
+    let kept = Publish {
+        retain: true,
+        ..large("kept")
+    };
+    fill(&node, &mut sender, kept).await;
+
+    let mut worker = Device::connect(address, older(clean("worker"))).await;
+    let online = Publish {
+        packet_id: 1,
+        retain: true,
+        ..message_at("workers/1", "online", AtLeastOnce)
+    };
+    worker.send([Packet::Publish(online)]).await;
+    worker.subscribe("workers/+", AtLeastOnce).await;
+    worker.subscribe("$share/g/jobs", AtLeastOnce).await;
+
+    assert_eq!(worker.receive().await.topic, "jobs");
+    let rest = [worker.next().await.unwrap(), worker.next().await.unwrap()];
+    assert!(rest.contains(&Packet::PubAck(ack(1))), "{rest:?}");
+    let is_own = |it: &Packet| matches!(it, Packet::Publish(it) if it.payload == "online");
+    assert!(rest.iter().any(is_own), "{rest:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn older_publishers_wait_for_the_quota_of_messages() {
     let (node, address) = node().await;
     let mut limits = NONE;
