@@ -28,7 +28,7 @@ use crate::produce::{self, Appender};
 use crate::reader::{Encoding, Malformed, Reader};
 use crate::sasl::Session;
 use crate::slices::Slices;
-use crate::starting::{RefusedMembers, Starting};
+use crate::starting::{RefusedClients, Starting};
 
 /// Upper bound for the Produce requests of a connection that are not answered yet.
 const IN_FLIGHT_MAX: u32 = 64;
@@ -85,7 +85,7 @@ pub(crate) async fn serve(
     connection: Connection,
     services: Services,
     settings: Arc<ListenerSettings>,
-    refused: Arc<RefusedMembers>,
+    refused: Arc<RefusedClients>,
 ) -> io::Result<()> {
     let (link, reached_at) = (connection.link().clone(), connection.local_address()?);
     let (read, mut write) = tokio::io::split(connection);
@@ -244,17 +244,19 @@ impl Requests {
                 let call = self.call(version, id, &request.client_id)?;
                 let response = tokio::select! {
                     biased;
-                    response = answer(&call, body, id) => response?,
-                    error = closed(&mut self.socket) => return Err(error),
+                    response = answer(&call, body, id) => response,
+                    error = closed(&mut self.socket) => Err(error),
                 };
                 let joins = matches!(
                     api.key,
                     ApiKey::FindCoordinator | ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat
                 );
-                if joins && link.is_handed_over() {
+                if !joins && link.is_handed_over() {
+                    self.starting.refuse_admin(&call);
+                } else if link.is_handed_over() && response.is_ok() {
                     self.starting.refuse(&call, 0);
                 }
-                ready(response)
+                ready(response?)
             }
         };
         // After any reply, Java's consumer would ask this cluster for its coordinator again and

@@ -128,7 +128,12 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
         call.cluster.check_home(&call.caller, call.namespace())?;
     }
     let is_starting = match query.topics.as_deref() {
-        Some([]) => call.starting.asks_for_brokers(call).map(|()| false)?,
+        Some([]) => {
+            if query.may_create {
+                call.starting.check_admin(call)?;
+            }
+            call.starting.asks_for_brokers(call).map(|()| false)?
+        }
         _ => !query.may_create && call.starting.asks_for_topics(call),
     };
     call.link.stay_after_handover(is_starting);

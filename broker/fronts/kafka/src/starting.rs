@@ -1,7 +1,10 @@
-//! Sends on the consumers of librdkafka that start at a cluster whose topics have partly moved.
+//! Sends on clients that name no topic in Metadata, at a cluster whose topics have partly moved.
 //!
-//! Until it has had a partition, such a consumer names its topics in one Metadata request, and
-//! waits ten minutes if that fails. So it takes three steps:
+//! Java's admin client, which Kafka Streams needs, returns to its bootstrap addresses only if its
+//! request for the brokers is refused. So it is refused for a while after it names a moved topic.
+//!
+//! Until it has had a partition, a consumer of librdkafka names its topics in one Metadata request,
+//! and waits ten minutes if that fails. So it takes three steps:
 //!
 //! 1. The request is answered as if nothing had moved, and the consumer is refused when it joins.
 //!    Unlike a running consumer, it begins each connection with a request for the brokers alone,
@@ -12,7 +15,7 @@
 //! 3. Before version 2.16 it uses these only if no other connection is open. The one on which it
 //!    keeps looking for its coordinator is treated in the same way.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,12 +41,21 @@ const ATTEMPTS_APART: Range<Duration> = Duration::from_millis(400)..Duration::fr
 const IDS_APART: Range<i32> = 1..16;
 /// Upper bound of the connections that are refused in a row, since a client can be mistaken.
 const ROUNDS_MAX: u8 = 12;
-/// Upper bound of the remembered members. One that is forgotten is refused again.
+/// Upper bound of the remembered clients of each kind. One that is forgotten is refused again.
 const MEMBERS_MAX: usize = 1_024;
+/// The first version of Metadata that can send a client to its bootstrap addresses.
+const METADATA_REBOOTSTRAPS: i16 = 13;
+/// How long an admin client is sent away. That is time to be refused by each broker, and is the
+/// delay for one that also works with topics that stay.
+const ADMIN_REFUSED_FOR: Duration = Duration::from_secs(8);
 
-/// The members that a listener has lately refused because their topics have moved.
+/// The clients that a listener has lately refused because their topics have moved.
 #[derive(Debug, Default)]
-pub(crate) struct RefusedMembers(Mutex<VecDeque<RefusedMember>>);
+pub(crate) struct RefusedClients {
+    members: Mutex<VecDeque<RefusedMember>>,
+    /// The latest refusal of other clients than librdkafka, by the hash of host and client id.
+    others: Mutex<HashMap<u64, Instant>>,
+}
 
 #[derive(Debug)]
 struct RefusedMember {
@@ -59,22 +71,25 @@ struct RefusedMember {
 /// What is known about the client of one connection.
 #[derive(Debug)]
 pub(crate) struct Starting {
-    refused: Arc<RefusedMembers>,
+    refused: Arc<RefusedClients>,
     is_librdkafka: AtomicBool,
     /// True if it has asked for the brokers alone, and has not fetched since. A running consumer
     /// can get stuck here if it finds its topics again.
     knew_no_topic: AtomicBool,
+    /// True if its request for the brokers was refused because of an earlier connection.
+    is_sent_on: AtomicBool,
     first_asked: OnceLock<Instant>,
     /// The latest search for a coordinator, with the hash of its key.
     searched: Mutex<Option<(Instant, u64)>>,
 }
 
 impl Starting {
-    pub(crate) fn new(refused: Arc<RefusedMembers>) -> Self {
+    pub(crate) fn new(refused: Arc<RefusedClients>) -> Self {
         Self {
             refused,
             is_librdkafka: AtomicBool::new(false),
             knew_no_topic: AtomicBool::new(false),
+            is_sent_on: AtomicBool::new(false),
             first_asked: OnceLock::new(),
             searched: Mutex::default(),
         }
@@ -101,6 +116,30 @@ impl Starting {
         checked.inspect_err(|_| self.refuse(call, rounds + 1))
     }
 
+    /// Refuses a request for the brokers in the form of Java's admin client, if that client has
+    /// just been refused something else.
+    pub(crate) fn check_admin(&self, call: &Call) -> Result<(), Refusal> {
+        let refused = self.refused.others.lock().get(&client(call)).copied();
+        let is_recent = refused.is_some_and(|it| it.elapsed() < ADMIN_REFUSED_FOR);
+        if !is_recent || call.version < METADATA_REBOOTSTRAPS || self.is_librdkafka(call) {
+            return Ok(());
+        }
+        let checked = call.cluster.check_nothing_has_moved(&call.caller);
+        checked.inspect_err(|_| self.is_sent_on.store(true, Ordering::Relaxed))
+    }
+
+    /// Notes a request, other than one to join a group, after which a connection is closed.
+    pub(crate) fn refuse_admin(&self, call: &Call) {
+        if self.is_librdkafka.load(Ordering::Relaxed) || self.is_sent_on.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut others = self.refused.others.lock();
+        others.retain(|_, at| at.elapsed() < ADMIN_REFUSED_FOR);
+        if others.len() < MEMBERS_MAX {
+            others.insert(client(call), Instant::now());
+        }
+    }
+
     /// Notes a consumer's request for topics. True if it may be the one that must not fail.
     pub(crate) fn asks_for_topics(&self, call: &Call) -> bool {
         self.is_librdkafka(call)
@@ -113,7 +152,7 @@ impl Starting {
         if rounds >= ROUNDS_MAX || !self.is_librdkafka.load(Ordering::Relaxed) {
             return;
         }
-        let mut refused = self.refused.0.lock();
+        let mut refused = self.refused.members.lock();
         if refused.len() >= MEMBERS_MAX {
             refused.pop_front();
         }
@@ -133,7 +172,7 @@ impl Starting {
 
     /// Removes the refusal that a request follows, and returns its `rounds`.
     fn take_refusal(&self, call: &Call) -> Option<u8> {
-        let (mut refused, client) = (self.refused.0.lock(), client(call));
+        let (mut refused, client) = (self.refused.members.lock(), client(call));
         refused.retain(|it| it.at.elapsed() < ATTEMPTS_APART.end);
         let found = refused.iter().position(|it| {
             let apart = call.correlation_id.wrapping_sub(it.correlation_id);

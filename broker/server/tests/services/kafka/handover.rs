@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, OffsetFetchRequest,
+    ApiVersionsRequest, DescribeTopicPartitionsRequest, FindCoordinatorRequest, MetadataRequest,
+    OffsetFetchRequest,
 };
 use millrace_proto::v1;
 
@@ -37,6 +39,7 @@ pub(super) async fn taken_over_beside(mut objects: Vec<v1::TopologyObject>) -> (
     let moved = ResponseError::RebootstrapRequired.code();
     eventually("the old side sends clients away", || async {
         let mut wire = connect(&old).await;
+        wire.client_id = "probe";
         wire.call(13, &about(&["events"])).await.error_code == moved
     })
     .await;
@@ -112,6 +115,34 @@ async fn a_new_client_is_sent_away_before_it_names_a_topic_unless_something_is_l
 
         assert_eq!(brokers.error_code, expected);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_client_that_has_named_a_moved_topic_is_sent_away_for_a_while() {
+    let (old, _new) = taken_over_beside(vec![queue("jobs")]).await;
+    let topic = TopicRequest::default().with_name(name("events"));
+    let describe = DescribeTopicPartitionsRequest::default().with_topics(vec![topic]);
+    let mut wire = connect(&old).await;
+    wire.send(0, &describe).await;
+    within(async { while wire.frame().await.is_some() {} }).await;
+    let brokers = async |client_id, version| {
+        let mut wire = connect(&old).await;
+        wire.client_id = client_id;
+        let response = wire.call(version, &about(&[])).await;
+        (response.error_code, response.brokers.len())
+    };
+
+    let moved = ResponseError::RebootstrapRequired.code();
+    for _ in 0..2 {
+        assert_eq!(brokers("test", 13).await, (moved, 0));
+    }
+    // Another client goes on, and so does one that would not return to its bootstrap addresses.
+    assert_eq!(brokers("other", 13).await, (0, 1));
+    assert_eq!(brokers("test", 12).await, (0, 1));
+    eventually("the client is served again", || async {
+        brokers("test", 13).await == (0, 1)
+    })
+    .await;
 }
 
 fn of_consumer(topic: &str) -> MetadataRequest {
