@@ -78,6 +78,7 @@ pub(crate) struct Starting {
     knew_no_topic: AtomicBool,
     /// True if its request for the brokers was refused because of an earlier connection.
     is_sent_on: AtomicBool,
+    has_found_none: AtomicBool,
     first_asked: OnceLock<Instant>,
     /// The latest search for a coordinator, with the hash of its key.
     searched: Mutex<Option<(Instant, u64)>>,
@@ -90,6 +91,7 @@ impl Starting {
             is_librdkafka: AtomicBool::new(false),
             knew_no_topic: AtomicBool::new(false),
             is_sent_on: AtomicBool::new(false),
+            has_found_none: AtomicBool::new(false),
             first_asked: OnceLock::new(),
             searched: Mutex::default(),
         }
@@ -204,6 +206,12 @@ impl Starting {
             searched.is_some_and(|it| it.1 == key && ATTEMPTS_APART.contains(&it.0.elapsed()));
         *searched = (!is_again).then(|| (Instant::now(), key));
         is_again
+    }
+
+    /// True at the first call only. Version 2.17 searches again after each new coordinator, so
+    /// every search without a result would cause the next.
+    pub(crate) fn may_find_none(&self) -> bool {
+        !self.has_found_none.swap(true, Ordering::Relaxed)
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) async fn find_coordinator(
         }
         // Before version 2.16, librdkafka keeps the address of a coordinator whose id is the same
         // in both clusters, unless it has once found none.
-        if call.cluster.has_taken_over() {
+        if call.cluster.has_taken_over() && call.starting.may_find_none() {
             let error = ResponseError::CoordinatorNotAvailable.code();
             let none = FindCoordinatorResponse::default().with_error_code(error);
             return Ok(none.with_node_id(BrokerId(-1)).with_port(-1));

@@ -247,6 +247,20 @@ async fn a_client_that_keeps_looking_for_its_coordinator_has_to_forget_the_old_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_producer_that_confirms_its_coordinator_loses_it_only_once() {
+    let (_old, new) = taken_over().await;
+    let (mut wire, _) = search_twice(&new, 1, Some(13)).await;
+    let request = FindCoordinatorRequest::default().with_key("readers".into());
+    let request = request.with_key_type(1);
+
+    // librdkafka 2.17 asks again half a second after it has found its coordinator.
+    for _ in 0..2 {
+        tokio::time::sleep(Duration::from_millis(500)).await; // polls
+        assert_eq!(wire.call(2, &request).await.error_code, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_monitor_of_another_library_finds_its_coordinator_each_time() {
     let (old, new) = taken_over_beside(vec![queue("jobs")]).await;
 
