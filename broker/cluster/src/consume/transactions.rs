@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 
 use millrace_access::Verb;
-use millrace_engine::catalogue::HandoverStage;
 use millrace_engine::group::{Committer, GroupName};
 use millrace_engine::transaction::{
     Decision, Enlisting, EpochRule, Participant, ProducerEpoch, Ticket,
 };
 use millrace_node::NewCursor;
-use millrace_types::{Address, ErrorCode, Refusal, ShardId, TRANSACTIONS_LEVEL};
+use millrace_types::{ErrorCode, Refusal, ShardId, TRANSACTIONS_LEVEL};
 
 use crate::base::caller::Caller;
 use crate::consume::ConsumeLayer;
@@ -98,8 +97,12 @@ impl ConsumeLayer {
                     }
                 }
                 Participant::Group(group) => {
-                    self.admit_at_group(caller, &[Verb::Consume], group).await?;
-                    self.check_topics_are_here(caller, group)?;
+                    let admitted = self.admit_at_group(caller, &[Verb::Consume], group).await?;
+                    // The new side would not know a transaction that has begun here.
+                    if self.has_handed_over() {
+                        let read = self.topics_of_group(&admitted, group).await?;
+                        self.check_topics_are_here(caller, group.namespace(), &read)?;
+                    }
                 }
             }
         }
@@ -142,14 +145,6 @@ impl ConsumeLayer {
         self.admit_transaction(caller, &[Verb::Publish], id).await?;
         let ended = broker.end_transaction(id, claim.producer, decision, epoch);
         ended.await
-    }
-
-    /// Sends a producer away if another cluster has taken over all topics of a group's namespace.
-    /// That cluster would not know a transaction that has begun here.
-    fn check_topics_are_here(&self, caller: &Caller, group: &GroupName) -> Result<(), Refusal> {
-        let (namespace, name) = (group.namespace().to_owned(), "*".to_owned());
-        let all = Address::Topic { namespace, name };
-        self.check_handover(&self.present_view(), caller, &all, HandoverStage::Promoted)
     }
 
     /// Checks the feature level and a right to a transactional id. `FORBIDDEN` has the detail

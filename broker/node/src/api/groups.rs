@@ -51,6 +51,17 @@ pub struct GroupFacts {
     pub is_joining: bool,
 }
 
+impl GroupFacts {
+    /// The topics that the members read.
+    #[must_use]
+    pub fn read_topics(&self) -> BTreeSet<Address> {
+        let (classic, assigned) = (self.group.generation(), self.group.assignment());
+        let ids = classic.members.keys().chain(assigned.members.keys());
+        let topics = ids.flat_map(|id| read_by(&self.name, &self.group, id));
+        topics.collect()
+    }
+}
+
 /// Selects groups of one shard.
 #[derive(Clone, Debug, Default)]
 pub struct GroupSearch {

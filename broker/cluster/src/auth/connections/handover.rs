@@ -128,6 +128,22 @@ impl AuthLayer {
         Err(Refusal::new(ErrorCode::Draining, text).with("reason", "demoted"))
     }
 
+    /// Sends a client away if another cluster has taken over all the topics that it reads, or all
+    /// of a namespace.
+    pub(crate) fn check_topics_are_here(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        read: &[Address],
+    ) -> Result<(), Refusal> {
+        let (view, stage) = (self.present_view(), HandoverStage::Promoted);
+        let (namespace, name) = (namespace.to_owned(), "*".to_owned());
+        let all = Address::Topic { namespace, name };
+        let have_moved = read.iter().all(|it| handover(&view, it, stage).is_some());
+        let topic = read.first().filter(|_| have_moved).unwrap_or(&all);
+        self.check_handover(&view, caller, topic, stage)
+    }
+
     /// True if another cluster has taken over any objects.
     #[must_use]
     pub fn has_handed_over(&self) -> bool {

@@ -21,7 +21,8 @@ pub type FoundCursors = BTreeMap<Address, Result<BTreeMap<u32, v1::GroupCursor>,
 
 type CursorsByTopic = BTreeMap<Address, BTreeMap<u32, v1::GroupCursor>>;
 
-/// Reads the cursors of a group in some topics, or in all if none is named.
+/// Reads the cursors of a group in some topics. If none is named, it reads all, and the reply also
+/// names the topics that members read.
 pub(crate) struct FetchCursors;
 
 /// Removes cursors, except in the topics that members read. The reply names these topics.
@@ -99,11 +100,15 @@ impl Operation for FetchCursors {
         request: CursorsRequest,
     ) -> Result<CursorsReply, Refusal> {
         let mut reply = CursorsReply::default();
-        let group = match cluster.broker().group(&request.group.parse()?).await {
-            Ok(facts) => facts.group,
+        let facts = match cluster.broker().group(&request.group.parse()?).await {
+            Ok(facts) => facts,
             Err(refusal) if refusal.code != ErrorCode::NoSuchGroup => return Err(refusal),
             Err(_) => return Ok(reply),
         };
+        if request.topics.is_empty() {
+            reply.read_topics = facts.read_topics().iter().map(Address::to_string).collect();
+        }
+        let group = facts.group;
         let pending = |(topic, partition): (&Address, u32)| v1::GroupCursor {
             topic: topic.to_string(),
             partition,
@@ -289,6 +294,21 @@ impl ConsumeLayer {
         topics: Option<&BTreeSet<Address>>,
     ) -> Result<CursorsByTopic, Refusal> {
         per_topic(self.ask_cursors(caller, group, topics).await?.cursors)
+    }
+
+    /// The topics that a group's members read. Without members, those in which it has cursors.
+    #[crate::boxed]
+    pub(crate) async fn topics_of_group(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+    ) -> Result<Vec<Address>, Refusal> {
+        let reply = self.ask_cursors(caller, group, None).await?;
+        if reply.read_topics.is_empty() {
+            return Ok(per_topic(reply.cursors)?.into_keys().collect());
+        }
+        let topics = reply.read_topics.iter();
+        topics.map(|it| argument::address(it)).collect()
     }
 
     async fn ask_cursors(

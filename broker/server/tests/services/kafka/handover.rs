@@ -13,7 +13,7 @@ use millrace_proto::v1;
 
 use super::cursors::commit;
 use super::groups::{coordinating, id, join};
-use super::link::{link, promote, reaches};
+use super::link::{link_of, promote, reaches};
 use super::metadata::{about, listed};
 use super::wire::{batch, name, produce};
 use super::{connect, node};
@@ -31,19 +31,24 @@ pub(super) async fn taken_over() -> (Node, Node) {
 pub(super) async fn taken_over_beside(mut objects: Vec<v1::TopologyObject>) -> (Node, Node) {
     objects.push(topic("events", 1));
     let (old, new) = tokio::join!(node(objects), node(Vec::new()));
-    assert_eq!(send(&mut connect(&old).await).await, 0);
+    take_over(&old, &new, "test/*").await;
+    (old, new)
+}
+
+/// Writes a record to `events`, and promotes the topics of a pattern.
+pub(super) async fn take_over(old: &Node, new: &Node, pattern: &str) {
+    assert_eq!(send(&mut connect(old).await).await, 0);
     let source = format!("http://{}", old.running().addresses().clients);
-    link(&new, source).await.unwrap();
-    reaches(&new, "events", 1).await;
-    promote(&new, &[]).await.unwrap();
+    link_of(new, source, pattern).await.unwrap();
+    reaches(new, "events", 1).await;
+    promote(new, &[]).await.unwrap();
     let moved = ResponseError::RebootstrapRequired.code();
     eventually("the old side sends clients away", || async {
-        let mut wire = connect(&old).await;
+        let mut wire = connect(old).await;
         wire.client_id = "probe";
         wire.call(13, &about(&["events"])).await.error_code == moved
     })
     .await;
-    (old, new)
 }
 
 #[tokio::test(flavor = "multi_thread")]

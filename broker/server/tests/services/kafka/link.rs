@@ -27,11 +27,19 @@ async fn links(node: &Node) -> LinksClient<Channel> {
 }
 
 pub(super) async fn link(node: &Node, source: String) -> Result<v1::LinkStatus, Status> {
+    link_of(node, source, "test/*").await
+}
+
+pub(super) async fn link_of(
+    node: &Node,
+    source: String,
+    topics: &str,
+) -> Result<v1::LinkStatus, Status> {
     let request = v1::CreateLinkRequest {
         spec: Some(v1::LinkSpec {
             name: "old".into(),
             source,
-            topics: vec!["test/*".into()],
+            topics: vec![topics.into()],
             queues: Vec::new(),
         }),
         ..Default::default()

@@ -19,7 +19,7 @@ use millrace_types::TRANSACTIONS_LEVEL;
 use super::admin::{create, new_topic, open};
 use super::cursors::{commit, committed};
 use super::groups::{coordinating, enter, id};
-use super::handover::{taken_over, taken_over_beside};
+use super::handover::{take_over, taken_over, taken_over_beside};
 use super::login::log_in;
 use super::nodes::three;
 use super::times::{LARGEST, find};
@@ -357,6 +357,28 @@ async fn a_transaction_that_begins_with_offsets_is_sent_away_after_a_promotion()
     let wire = &mut connect(&old).await;
     assert_eq!(worker.stage(wire, 5, 1).await, 16);
     assert_eq!(wire.frame().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_sent_after_the_topics_of_its_group_while_others_stay() {
+    for (read, code) in [
+        (&["events"][..], 16),
+        (&["events", "stays"], 0),
+        (&["stays"], 0),
+        (&[], 0),
+    ] {
+        let topics = vec![topic("events", 1), topic("stays", 1)];
+        let (old, new) = tokio::join!(node(topics), node(Vec::new()));
+        let wire = &mut coordinating(&old).await;
+        for topic in read {
+            let stored = wire.call(8, &commit("g", topic, &[(0, 0)])).await;
+            assert_eq!(committed(&stored), [0]);
+        }
+        let worker = Worker::init(wire, HOUR_MS).await.unwrap();
+        take_over(&old, &new, "test/events").await;
+
+        assert_eq!(worker.add_group(wire, 3).await, code, "{read:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
