@@ -1,6 +1,6 @@
 module millrace.dev/testbed/kubernetes
 
-go 1.26.3
+go 1.27.0
 
 tool (
 	helm.sh/helm/v4/cmd/helm

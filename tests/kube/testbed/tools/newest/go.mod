@@ -1,6 +1,6 @@
 module millrace.dev/testbed/newest
 
-go 1.26.3
+go 1.27.0
 
 tool (
 	k8s.io/kubernetes/cmd/kube-apiserver
