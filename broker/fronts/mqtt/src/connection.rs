@@ -15,6 +15,7 @@ mod requests;
 mod retained;
 mod socket;
 mod subscriptions;
+mod window;
 
 use std::io;
 use std::sync::Arc;

@@ -7,11 +7,13 @@ use std::task::{Context, Poll};
 use futures::FutureExt as _;
 use millrace_cluster::{ClientConfirm, ClientSession, LiveDelivery, StoredDelivery};
 use millrace_types::{Qos, Wall};
+use tokio::time::Instant;
 
 use super::aliases::OutboundAliases;
 use super::client::Client;
 use super::members::Lease;
 use super::output::Output;
+use super::window::Window;
 use crate::codec::{PublishBody, PublishHeader, TopicAlias};
 use crate::fault::Fault;
 use crate::message::Outbound;
@@ -38,8 +40,7 @@ pub(super) enum Awaited {
 
 pub(super) struct Deliveries {
     open: HashMap<u16, (Awaited, Source)>,
-    /// Upper bound for `open`: the client's Receive Maximum.
-    window: u16,
+    window: Window,
     last_id: u16,
     /// PUBRELs in the order of their PUBRECs, each with the commit that it waits for.
     releases: VecDeque<(u16, Option<ClientConfirm>)>,
@@ -49,7 +50,7 @@ pub(super) struct Deliveries {
 impl Deliveries {
     /// A client of a lasting session may still know ids of its last connection, so `seed` chooses
     /// where the ids of this one begin.
-    pub(super) fn new(window: u16, aliases: OutboundAliases, seed: u16) -> Self {
+    pub(super) fn new(window: Window, aliases: OutboundAliases, seed: u16) -> Self {
         Self {
             open: HashMap::new(),
             window,
@@ -59,12 +60,12 @@ impl Deliveries {
         }
     }
 
-    pub(super) const fn window(&self) -> u16 {
-        self.window
+    pub(super) fn window(&self) -> u16 {
+        self.window.max()
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.open.len() < self.window.into()
+        self.window.has_room(self.open.len())
     }
 
     /// Sends a message that no inbox has. Returns its packet id if the client acknowledges it.
@@ -140,6 +141,8 @@ impl Deliveries {
             Qos::ExactlyOnce => Awaited::Received,
         };
         self.open.insert(header.packet_id, (awaited, source));
+        self.window
+            .sent(header.packet_id, self.open.len(), Instant::now);
         true
     }
 
@@ -186,14 +189,17 @@ impl Deliveries {
     pub(super) fn finish(&mut self, packet_id: u16, packet: Awaited) -> Option<Source> {
         self.open.get(&packet_id).filter(|it| it.0 == packet)?;
         let (_, source) = self.open.remove(&packet_id)?;
+        self.window
+            .finished(packet_id, self.open.len(), Instant::now);
         if self.open.is_empty() {
             self.open = HashMap::new();
         }
         Some(source)
     }
 
-    /// Sends the PUBRELs that are due.
+    /// Sends the PUBRELs that are due, and lets the window grow.
     pub(super) fn advance(&mut self, cx: &mut Context<'_>, out: &mut Output) -> Result<(), Fault> {
+        self.window.advance(cx, self.open.len(), Instant::now);
         while let Some((packet_id, commit)) = self.releases.front_mut() {
             match commit.as_mut().map(|commit| commit.poll_unpin(cx)) {
                 Some(Poll::Pending) => return Ok(()),

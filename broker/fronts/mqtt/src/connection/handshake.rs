@@ -21,6 +21,7 @@ use super::output::Dialect;
 use super::replies::RECEIVE_MAX;
 use super::requests::{check_topic, is_bridge_state};
 use super::socket::Socket;
+use super::window::Window;
 use crate::codec::Malformed;
 use crate::fault::{self, Fault};
 use crate::message;
@@ -33,8 +34,6 @@ pub(super) const PACKET_BYTES_MAX: u32 = MESSAGE_BYTES_MAX;
 /// Upper bound for CONNECT. It has room for the largest will and the longest token.
 const CONNECT_BYTES_MAX: usize = 128 << 10;
 const CLIENT_ID_BYTES_MAX: usize = 255;
-/// Upper bound for unacknowledged deliveries, whatever the client allows.
-const WINDOW_MAX: u16 = 1_024;
 /// Clients of MQTT repeat nothing on one connection, so a call waits this long for a leader.
 const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(30)).at_least_once();
 
@@ -220,7 +219,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
         takes_any_topic: false.into(),
         waits_for_quota: false.into(),
     });
-    let window = connect.receive_max.unwrap_or(u16::MAX).min(WINDOW_MAX);
+    let window = Window::new(connect.receive_max, connect.keep_alive_s);
     let request = ConnectClient {
         exchange: client.exchange.clone(),
         client_id: client.id.clone(),
@@ -233,7 +232,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
             Some(will) => checked_will(&client, will).await?,
             None => None,
         },
-        receive_max: window,
+        receive_max: window.max(),
         limits: settings.mqtt.sessions,
     };
     let session = cluster.connect_client(&client.caller, request).await?;

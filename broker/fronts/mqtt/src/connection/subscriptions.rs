@@ -32,7 +32,7 @@ pub(super) struct Subscriptions<'a> {
     pub(super) session: &'a mut ClientSession,
     pub(super) members: &'a mut Members,
     pub(super) retained: &'a mut Retained,
-    /// The client's Receive Maximum.
+    /// Upper bound for the client's unacknowledged deliveries.
     pub(super) window: u16,
 }
 

@@ -80,6 +80,39 @@ async fn a_full_window_holds_messages_back_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_ping_of_a_slow_client_waits_behind_twenty_messages_at_most() {
+    let (_node, address) = node().await;
+    for (connect, filter) in [
+        (older(clean("clean")), "a"),
+        (lasting("lasting"), "a"),
+        (clean("member"), "$share/workers/a"),
+    ] {
+        let usual = Connect {
+            keep_alive_s: 60,
+            ..connect
+        };
+        let mut reader = Device::connect(address, usual).await;
+        reader.subscribe(filter, AtLeastOnce).await;
+        let mut writer = Device::connect(address, clean("writer")).await;
+        for number in 1..=100 {
+            let message = message_at("a", &number.to_string(), AtLeastOnce);
+            writer.publish(message).await;
+        }
+        let mut acks = Vec::new();
+        for _ in 1..=20 {
+            acks.push(Packet::PubAck(ack(reader.message().await.packet_id)));
+        }
+
+        reader.ping().await;
+
+        reader.send(acks).await;
+        for number in 21..=100 {
+            assert_eq!(reader.receive().await.payload, number.to_string());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_exceeds_the_receive_maximum_is_disconnected() {
     let (_node, address) = node().await;
     let mut device = Device::connect(address, clean("a")).await;
