@@ -435,7 +435,10 @@ impl Traffic {
     /// Returns true if shared subscriptions had any messages to send.
     fn send_shared(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
         let mut count = 0;
-        while count < TURN_MESSAGES_MAX && self.has_room() {
+        while count < TURN_MESSAGES_MAX
+            && self.deliveries.has_room_for_shared()
+            && self.socket.has_room()
+        {
             let (deliveries, out) = (&mut self.deliveries, &mut self.socket.output);
             let sent = (self.members).poll_send(context, deliveries, &self.client, out)?;
             if sent.is_pending() {

@@ -40,6 +40,8 @@ pub(super) enum Awaited {
 
 pub(super) struct Deliveries {
     open: HashMap<u16, (Awaited, Source)>,
+    /// How many of `open` are from shared subscriptions.
+    shared: usize,
     window: Window,
     last_id: u16,
     /// PUBRELs in the order of their PUBRECs, each with the commit that it waits for.
@@ -53,6 +55,7 @@ impl Deliveries {
     pub(super) fn new(window: Window, aliases: OutboundAliases, seed: u16) -> Self {
         Self {
             open: HashMap::new(),
+            shared: 0,
             window,
             last_id: seed | 0x8000,
             releases: VecDeque::new(),
@@ -64,7 +67,14 @@ impl Deliveries {
         self.window.max()
     }
 
+    /// Jobs of shared subscriptions do not fill an adapting window for other messages, because
+    /// their worker may wait for a reply.
     pub(super) fn has_room(&self) -> bool {
+        let open = self.open.len();
+        open < self.window().into() && self.window.has_room(open - self.shared)
+    }
+
+    pub(super) fn has_room_for_shared(&self) -> bool {
         self.window.has_room(self.open.len())
     }
 
@@ -140,6 +150,7 @@ impl Deliveries {
             Qos::AtLeastOnce => Awaited::Ack,
             Qos::ExactlyOnce => Awaited::Received,
         };
+        self.shared += usize::from(matches!(source, Source::Shared(_)));
         self.open.insert(header.packet_id, (awaited, source));
         self.window
             .sent(header.packet_id, self.open.len(), Instant::now);
@@ -189,6 +200,7 @@ impl Deliveries {
     pub(super) fn finish(&mut self, packet_id: u16, packet: Awaited) -> Option<Source> {
         self.open.get(&packet_id).filter(|it| it.0 == packet)?;
         let (_, source) = self.open.remove(&packet_id)?;
+        self.shared -= usize::from(matches!(source, Source::Shared(_)));
         self.window
             .finished(packet_id, self.open.len(), Instant::now);
         if self.open.is_empty() {

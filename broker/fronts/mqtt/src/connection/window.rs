@@ -14,19 +14,30 @@ use tokio::time::{Instant, Sleep, sleep_until};
 const SIZE_MAX: u16 = 1_024;
 /// The first and smallest size of a window that adapts. Mosquitto has this one by default.
 const SIZE_MIN: u16 = 20;
-/// A full window doubles after this time without an acknowledgement, since the client may be
-/// collecting a batch. An empty one starts again, since the next messages may be slower.
-const PAUSE: Duration = Duration::from_secs(10);
+/// An empty window starts again after this time, since the next messages may be slower.
+const IDLE: Duration = Duration::from_secs(10);
+/// Upper bound of the time after which a full window doubles without an acknowledgement.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Window {
     size: u16,
     /// The time that a full window should take; `None` if the size is fixed.
     target: Option<Duration>,
-    /// The packet id of a delivery that has filled the window, and when it was sent.
-    measured: Option<(u16, Instant)>,
+    measurement: Option<Measurement>,
     empty_since: Option<Instant>,
     /// Runs while the window is full and can grow.
     pause: Option<Pin<Box<Sleep>>>,
+}
+
+/// Times a full window. Its longest wait does not count: that is the network's delay, or the
+/// interval of a client that reads at once and acknowledges together, as Telegraf does.
+struct Measurement {
+    /// The delivery that has filled the window, which is the last of `count`.
+    packet_id: u16,
+    count: u128,
+    began: Instant,
+    last_ack: Instant,
+    longest_wait: Duration,
 }
 
 impl Window {
@@ -38,7 +49,7 @@ impl Window {
                 false => receive_max.unwrap_or(SIZE_MAX).min(SIZE_MAX),
             },
             target: adapts.then(|| Duration::from_secs(keep_alive_s.into()) / 12),
-            measured: None,
+            measurement: None,
             empty_since: None,
             pause: None,
         }
@@ -55,11 +66,18 @@ impl Window {
 
     /// Notes a delivery, which is one of `open`.
     pub(super) fn sent(&mut self, packet_id: u16, open: usize, now: impl Fn() -> Instant) {
-        if (self.empty_since.take()).is_some_and(|it| now() - it >= PAUSE) {
+        if (self.empty_since.take()).is_some_and(|it| now() - it >= IDLE) {
             self.size = SIZE_MIN;
         }
-        if self.target.is_some() && self.measured.is_none() && !self.has_room(open) {
-            self.measured = Some((packet_id, now()));
+        if self.target.is_some() && self.measurement.is_none() && !self.has_room(open) {
+            let began = now();
+            self.measurement = Some(Measurement {
+                packet_id,
+                count: open as u128,
+                began,
+                last_ack: began,
+                longest_wait: Duration::ZERO,
+            });
         }
     }
 
@@ -69,30 +87,30 @@ impl Window {
             return;
         };
         self.pause = None;
-        if let Some((_, sent)) = self.measured.take_if(|it| it.0 == packet_id) {
-            let size = u128::from(self.size);
-            self.resize(size * target.as_micros() / (now() - sent).as_micros().max(1));
+        if let Some(it) = &mut self.measurement {
+            let now = now();
+            (it.longest_wait, it.last_ack) = (it.longest_wait.max(now - it.last_ack), now);
+        }
+        if let Some(it) = self.measurement.take_if(|it| it.packet_id == packet_id) {
+            let took = (it.last_ack - it.began).saturating_sub(it.longest_wait);
+            self.resize((it.count - 1) * target.as_micros() / took.as_micros().max(1));
         }
         if open == 0 && self.size > SIZE_MIN {
             self.empty_since = Some(now());
         }
     }
 
-    /// Doubles a full window after `PAUSE`, or has the task woken then.
-    pub(super) fn advance(
-        &mut self,
-        context: &mut Context<'_>,
-        open: usize,
-        now: impl Fn() -> Instant,
-    ) {
-        while !self.has_room(open) && self.size < self.max() {
-            let pause = self
-                .pause
-                .get_or_insert_with(|| Box::pin(sleep_until(now() + PAUSE)));
-            if pause.as_mut().poll(context).is_pending() {
+    /// Doubles a full window whose client acknowledges nothing, since it may be collecting a batch.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>, open: usize, now: impl Fn() -> Instant) {
+        while let Some(target) = self.target
+            && !self.has_room(open)
+            && self.size < SIZE_MAX
+        {
+            let start = || Box::pin(sleep_until(now() + PAUSE_MAX.min(target * 2)));
+            if (self.pause.get_or_insert_with(start).as_mut().poll(cx)).is_pending() {
                 return;
             }
-            (self.pause, self.measured) = (None, None);
+            (self.pause, self.measurement) = (None, None);
             self.resize(u128::MAX);
         }
     }
@@ -142,9 +160,26 @@ mod tests {
     fn a_client_that_was_fast_starts_again_after_a_pause() {
         let (mut window, mut now) = (Window::new(None, 60), Instant::now());
         burst(&mut window, &mut now, 1);
-        now += PAUSE;
+        now += IDLE;
 
         assert_eq!(burst(&mut window, &mut now, 100), 50);
+    }
+
+    #[test]
+    fn a_client_that_acknowledges_every_nine_seconds_gets_the_largest_window() {
+        let (mut window, mut now) = (Window::new(None, 60), Instant::now());
+        for _ in 0..6 {
+            let ids = 1..=window.size;
+            for id in ids.clone() {
+                window.sent(id, id.into(), || now);
+            }
+            now += Duration::from_secs(9);
+            for id in ids.clone() {
+                now += Duration::from_micros(50);
+                window.finished(id, (ids.end() - id).into(), || now);
+            }
+        }
+        assert_eq!(window.size, SIZE_MAX);
     }
 
     #[tokio::test]
@@ -153,7 +188,7 @@ mod tests {
         window.advance(&mut Context::from_waker(Waker::noop()), 20, Instant::now);
         assert_eq!(window.size, 20);
 
-        let (mut window, earlier) = (Window::new(None, 60), Instant::now() - PAUSE);
+        let (mut window, earlier) = (Window::new(None, 60), Instant::now() - PAUSE_MAX);
         poll_fn(|context| {
             window.advance(context, 99, || earlier);
             match window.has_room(99) {

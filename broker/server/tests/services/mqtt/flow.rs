@@ -105,6 +105,11 @@ async fn the_ping_of_a_slow_client_waits_behind_twenty_messages_at_most() {
 
         reader.ping().await;
 
+        if filter.starts_with("$share") {
+            reader.subscribe("reply", AtLeastOnce).await;
+            writer.publish(message_at("reply", "", AtLeastOnce)).await;
+            assert_eq!(reader.receive().await.topic, "reply");
+        }
         reader.send(acks).await;
         for number in 21..=100 {
             assert_eq!(reader.receive().await.payload, number.to_string());
