@@ -16,7 +16,7 @@ use crate::api::cluster::Cluster;
 use crate::auth::browser::{
     FetchCookieKey, FetchProfile, KeepBrowserSession, SpendFormTicket, TakeLoginCode,
 };
-use crate::auth::connections::{ContestClientId, EndConnection, FindConnections};
+use crate::auth::connections::{ContestClientId, EndConnection, FindConnections, FindSentAway};
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::catalogue::memory_queue::{ListMemoryQueue, PublishToMemory};
@@ -66,6 +66,7 @@ impl Cluster {
             LeaveQueue::NAME => serve::<LeaveQueue>(self, caller, call).await,
             FindConnections::NAME => serve::<FindConnections>(self, caller, call).await,
             ContestClientId::NAME => serve::<ContestClientId>(self, caller, call).await,
+            FindSentAway::NAME => serve::<FindSentAway>(self, caller, call).await,
             EndConnection::NAME => serve::<EndConnection>(self, caller, call).await,
             ListMemoryQueue::NAME => serve::<ListMemoryQueue>(self, caller, call).await,
             PublishToMemory::NAME => serve::<PublishToMemory>(self, caller, call).await,

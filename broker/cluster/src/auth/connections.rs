@@ -5,6 +5,7 @@ mod client_ids;
 mod everywhere;
 mod handover;
 mod majority;
+mod sent_away;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,6 +29,7 @@ pub use client_ids::ClientId;
 pub(crate) use client_ids::ContestClientId;
 pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
 pub use majority::{NO_MAJORITY, WhenCutOff};
+pub(crate) use sent_away::FindSentAway;
 
 /// Upper bound for the name that a client gives itself. Longer ones are cut.
 const CLIENT_NAME_CHARS_MAX: usize = 128;
@@ -80,6 +82,7 @@ pub struct OpenConnection {
 pub(crate) struct ConnectionTable {
     rows: Mutex<BTreeMap<u64, Arc<ConnectionRow>>>,
     client_ids: client_ids::ClientIds,
+    sent_away: sent_away::SentAway,
     last_id: AtomicU64,
     is_cut_off: AtomicBool,
     has_handovers: AtomicBool,
@@ -274,6 +277,7 @@ impl Default for ConnectionTable {
         Self {
             rows: Mutex::default(),
             client_ids: Mutex::default(),
+            sent_away: Mutex::default(),
             is_cut_off: AtomicBool::new(false),
             has_handovers: AtomicBool::new(false),
             last_id: AtomicU64::new(first.unwrap_or(0)),

@@ -2,17 +2,22 @@
 //! the group that has the name of the transactional id, and the usual one for each participant.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use millrace_access::Verb;
 use millrace_engine::group::{Committer, GroupName};
 use millrace_engine::transaction::{
-    Decision, Enlisting, EpochRule, Participant, ProducerEpoch, Ticket,
+    Decision, Enlisting, EpochRule, Participant, ProducerEpoch, Ticket, TransactionStage,
 };
 use millrace_node::NewCursor;
 use millrace_types::{ErrorCode, Refusal, ShardId, TRANSACTIONS_LEVEL};
 
 use crate::base::caller::Caller;
 use crate::consume::ConsumeLayer;
+
+/// How often the old side of a promotion refuses to end a transaction that it does not know. The
+/// producer can find it again by an old connection, or may just have written nothing yet.
+const ENDS_REFUSED: u8 = 3;
 
 /// A producer's claim to a transactional id. The coordinator refuses it once the producer is
 /// fenced.
@@ -97,17 +102,39 @@ impl ConsumeLayer {
                     }
                 }
                 Participant::Group(group) => {
-                    let admitted = self.admit_at_group(caller, &[Verb::Consume], group).await?;
-                    // The new side would not know a transaction that has begun here.
-                    if self.has_handed_over() {
-                        let read = self.topics_of_group(&admitted, group).await?;
-                        self.check_topics_are_here(caller, group.namespace(), &read)?;
-                    }
+                    self.admit_at_group(caller, &[Verb::Consume], group).await?;
                 }
             }
         }
         let enlisted = self.broker().enlist(id, claim.producer, participants, how);
         enlisted.await
+    }
+
+    /// Sends a producer away if another cluster has taken over a topic of the cursors that it sets,
+    /// or, if it names none yet, all topics of their group. This comes before `enlist`, since
+    /// that cluster would not know a transaction that has begun here.
+    ///
+    /// # Errors
+    /// `DRAINING`, and the connection is closed; as `fetch_cursors`.
+    #[crate::boxed]
+    pub async fn check_cursors_are_here(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        cursors: &[NewCursor],
+    ) -> Result<(), Refusal> {
+        if !self.has_handed_over() {
+            return Ok(());
+        }
+        let admitted = self.admit_at_group(caller, &[Verb::Consume], group).await?;
+        if cursors.is_empty() {
+            let read = self.topics_of_group(&admitted, group).await?;
+            return self.check_topics_are_here(caller, group.namespace(), &read);
+        }
+        for topic in BTreeSet::from_iter(cursors.iter().map(|it| &it.topic)) {
+            self.admit_cursors(caller, topic).await?.ok();
+        }
+        Ok(())
     }
 
     /// As `commit_cursors`, for cursors that take effect when a transaction commits. The ticket is
@@ -143,8 +170,31 @@ impl ConsumeLayer {
     ) -> Result<ProducerEpoch, Refusal> {
         let (id, broker) = (&claim.id, self.broker());
         self.admit_transaction(caller, &[Verb::Publish], id).await?;
+        if epoch == EpochRule::Raise && self.has_handed_over() {
+            self.check_has_begun_here(caller, claim).await?;
+        }
         let ended = broker.end_transaction(id, claim.producer, decision, epoch);
         ended.await
+    }
+
+    /// Sends a producer away a few times if its transaction is not open here. Its writes may have
+    /// begun it at the cluster that has taken over, while it still knows this coordinator.
+    async fn check_has_begun_here(
+        &self,
+        caller: &Caller,
+        claim: &TransactionClaim,
+    ) -> Result<(), Refusal> {
+        let found = self.broker().transaction(&claim.id).await?;
+        let is_open = found.is_some_and(|it| it.stage == TransactionStage::Open);
+        let is_new = |attempt: u8| {
+            let mut hasher = DefaultHasher::new();
+            (claim.producer.id, claim.producer.epoch, attempt).hash(&mut hasher);
+            self.note_sent_away(hasher.finish())
+        };
+        match !is_open && (0..ENDS_REFUSED).any(is_new) {
+            true => self.check_nothing_has_moved(caller),
+            false => Ok(()),
+        }
     }
 
     /// Checks the feature level and a right to a transactional id. `FORBIDDEN` has the detail

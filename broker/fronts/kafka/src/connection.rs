@@ -249,7 +249,10 @@ impl Requests {
                 };
                 let joins = matches!(
                     api.key,
-                    ApiKey::FindCoordinator | ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat
+                    ApiKey::FindCoordinator
+                        | ApiKey::JoinGroup
+                        | ApiKey::ConsumerGroupHeartbeat
+                        | ApiKey::AddOffsetsToTxn
                 );
                 if !joins && link.is_handed_over() {
                     self.starting.refuse_admin(&call);
@@ -261,7 +264,8 @@ impl Requests {
         };
         // After any reply, Java's consumer would ask this cluster for its coordinator again and
         // again. A broken connection makes it ask for metadata, and then its bootstrap addresses.
-        if is_of_consumer && self.link.is_handed_over() {
+        // Its producer would ask on this connection, and so find this coordinator again.
+        if (is_of_consumer || api.key == ApiKey::EndTxn) && self.link.is_handed_over() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         Ok((response, place))

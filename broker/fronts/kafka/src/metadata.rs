@@ -130,7 +130,7 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
     let is_starting = match query.topics.as_deref() {
         Some([]) => {
             if query.may_create {
-                call.starting.check_admin(call)?;
+                call.starting.check_admin(call).await?;
             }
             call.starting.asks_for_brokers(call).map(|()| false)?
         }

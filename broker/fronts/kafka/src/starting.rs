@@ -15,7 +15,7 @@
 //! 3. Before version 2.16 it uses these only if no other connection is open. The one on which it
 //!    keeps looking for its coordinator is treated in the same way.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,20 +41,15 @@ const ATTEMPTS_APART: Range<Duration> = Duration::from_millis(400)..Duration::fr
 const IDS_APART: Range<i32> = 1..16;
 /// Upper bound of the connections that are refused in a row, since a client can be mistaken.
 const ROUNDS_MAX: u8 = 12;
-/// Upper bound of the remembered clients of each kind. One that is forgotten is refused again.
+/// Upper bound of the remembered clients. One that is forgotten is refused again.
 const MEMBERS_MAX: usize = 1_024;
 /// The first version of Metadata that can send a client to its bootstrap addresses.
 const METADATA_REBOOTSTRAPS: i16 = 13;
-/// How long an admin client is sent away. That is time to be refused by each broker, and is the
-/// delay for one that also works with topics that stay.
-const ADMIN_REFUSED_FOR: Duration = Duration::from_secs(8);
 
-/// The clients that a listener has lately refused because their topics have moved.
+/// The clients of librdkafka that a listener has lately refused because their topics have moved.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedClients {
     members: Mutex<VecDeque<RefusedMember>>,
-    /// The latest refusal of other clients than librdkafka, by the hash of host and client id.
-    others: Mutex<HashMap<u64, Instant>>,
 }
 
 #[derive(Debug)]
@@ -118,12 +113,14 @@ impl Starting {
         checked.inspect_err(|_| self.refuse(call, rounds + 1))
     }
 
-    /// Refuses a request for the brokers in the form of Java's admin client, if that client has
-    /// just been refused something else.
-    pub(crate) fn check_admin(&self, call: &Call) -> Result<(), Refusal> {
-        let refused = self.refused.others.lock().get(&client(call)).copied();
-        let is_recent = refused.is_some_and(|it| it.elapsed() < ADMIN_REFUSED_FOR);
-        if !is_recent || call.version < METADATA_REBOOTSTRAPS || self.is_librdkafka(call) {
+    /// Refuses a request for the brokers in the form of Java's admin client, if any broker has
+    /// just refused that client something else.
+    pub(crate) async fn check_admin(&self, call: &Call) -> Result<(), Refusal> {
+        if call.version < METADATA_REBOOTSTRAPS
+            || self.is_librdkafka(call)
+            || !call.cluster.has_handed_over()
+            || !call.cluster.was_sent_away(client(call)).await
+        {
             return Ok(());
         }
         let checked = call.cluster.check_nothing_has_moved(&call.caller);
@@ -132,13 +129,8 @@ impl Starting {
 
     /// Notes a request, other than one to join a group, after which a connection is closed.
     pub(crate) fn refuse_admin(&self, call: &Call) {
-        if self.is_librdkafka.load(Ordering::Relaxed) || self.is_sent_on.load(Ordering::Relaxed) {
-            return;
-        }
-        let mut others = self.refused.others.lock();
-        others.retain(|_, at| at.elapsed() < ADMIN_REFUSED_FOR);
-        if others.len() < MEMBERS_MAX {
-            others.insert(client(call), Instant::now());
+        if !self.is_librdkafka.load(Ordering::Relaxed) && !self.is_sent_on.load(Ordering::Relaxed) {
+            call.cluster.note_sent_away(client(call));
         }
     }
 

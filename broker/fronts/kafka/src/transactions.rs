@@ -100,7 +100,12 @@ pub(crate) async fn add_offsets(
     body: &mut Reader,
 ) -> Result<AddOffsetsToTxnResponse, Malformed> {
     let (id, producer, group) = (body.string()?, read_producer(body)?, body.string()?);
-    let code = match GroupName::new(call.namespace(), &group) {
+    let group = async {
+        let (cluster, group) = (&call.cluster, GroupName::new(call.namespace(), &group)?);
+        let checked = cluster.check_cursors_are_here(&call.caller, &group, &[]);
+        checked.await.map(|()| group)
+    };
+    let code = match group.await {
         Ok(group) => add(call, &id, producer, vec![Participant::Group(group)]).await,
         Err(refusal) => refused(call, &refusal),
     };

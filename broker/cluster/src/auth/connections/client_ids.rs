@@ -41,7 +41,7 @@ impl AuthLayer {
         for _ in 0..ATTEMPTS_MAX {
             // The claim comes before the question, so of two rivals at least one sees the other.
             if let Some(claim) = self.claim_here(&id)
-                && timeout(ANSWER_WITHIN, self.is_claimed_elsewhere(&id)).await != Ok(true)
+                && !self.holds_elsewhere::<ContestClientId>(id.clone()).await
             {
                 return Some(claim);
             }
@@ -64,23 +64,26 @@ impl AuthLayer {
         }
     }
 
-    async fn is_claimed_elsewhere(&self, id: &str) -> bool {
+    /// Asks all other nodes a question. True if one says yes in time.
+    pub(super) async fn holds_elsewhere<O>(&self, question: O::Request) -> bool
+    where
+        O: Operation<Layer = Self, Reply = bool>,
+    {
         let caller = Caller::anyone().within(ANSWER_WITHIN);
         let mut replies = FuturesUnordered::new();
         for node in self.operating_nodes().into_iter().skip(1) {
-            replies.push(operate::<ContestClientId>(
-                self,
-                &caller,
-                Place::Node(node),
-                id.to_owned(),
-            ));
+            let place = Place::Node(node);
+            replies.push(operate::<O>(self, &caller, place, question.clone()));
         }
-        while let Some(reply) = replies.next().await {
-            if matches!(reply, Ok(true)) {
-                return true;
+        let any = async {
+            while let Some(reply) = replies.next().await {
+                if matches!(reply, Ok(true)) {
+                    return true;
+                }
             }
-        }
-        false
+            false
+        };
+        timeout(ANSWER_WITHIN, any).await == Ok(true)
     }
 }
 

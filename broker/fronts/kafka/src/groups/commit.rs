@@ -85,6 +85,7 @@ pub(crate) async fn txn_offset_commit(
     let (cluster, caller, cursors) = (&call.cluster, &call.caller, cursors(call, &topics));
     let staged = async {
         let group = coordinated(call, &group).await?;
+        (cluster.check_cursors_are_here(caller, &group, &cursors)).await?;
         let participants = vec![Participant::Group(group.clone())];
         let ticket = ticket(call, &id, producer, participants, enlisting(call, 5)).await?;
         let staged = cluster.stage_cursors(caller, &group, ticket, by, cursors);

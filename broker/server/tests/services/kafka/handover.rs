@@ -15,6 +15,7 @@ use super::cursors::commit;
 use super::groups::{coordinating, id, join};
 use super::link::{link_of, promote, reaches};
 use super::metadata::{about, listed};
+use super::nodes::three;
 use super::wire::{batch, name, produce};
 use super::{connect, node};
 use crate::support::{Node, eventually, queue, topic, within};
@@ -148,6 +149,30 @@ async fn an_admin_client_that_has_named_a_moved_topic_is_sent_away_for_a_while()
         brokers("test", 13).await == (0, 1)
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_client_that_one_broker_has_refused_is_sent_away_by_all() {
+    let (old, new) = tokio::join!(three(), node(Vec::new()));
+    let source = format!("http://{}", old[0].running().addresses().clients);
+    link_of(&new, source, "test/events").await.unwrap();
+    reaches(&new, "events", 0).await;
+    promote(&new, &[]).await.unwrap();
+    let moved = ResponseError::RebootstrapRequired.code();
+
+    eventually("the other brokers refuse it too", || async {
+        connect(&old[0]).await.call(13, &about(&["events"])).await;
+        let mut codes = Vec::new();
+        for other in &old[1..] {
+            codes.push(connect(other).await.call(13, &about(&[])).await.error_code);
+        }
+        codes == [moved; 2]
+    })
+    .await;
+
+    let mut wire = connect(&old[1]).await;
+    wire.client_id = "other";
+    assert_eq!(wire.call(13, &about(&[])).await.error_code, 0);
 }
 
 fn of_consumer(topic: &str) -> MetadataRequest {

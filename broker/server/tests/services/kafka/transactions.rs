@@ -381,6 +381,42 @@ async fn a_transaction_is_sent_after_the_topics_of_its_group_while_others_stay()
     }
 }
 
+/// The old side of a promotion of `events`, and a producer that has started there.
+async fn left_behind() -> (Node, Worker) {
+    let topics = vec![topic("events", 1), topic("stays", 1)];
+    let (old, new) = tokio::join!(node(topics), node(Vec::new()));
+    let worker = Worker::init(&mut coordinating(&old).await, HOUR_MS).await;
+    take_over(&old, &new, "test/events").await;
+    (old, worker.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_transaction_that_the_old_side_does_not_know_is_sent_away_thrice() {
+    for (decision, code) in [(COMMIT, 48), (ABORT, 0)] {
+        let (old, mut worker) = left_behind().await;
+        for _ in 0..3 {
+            let mut wire = connect(&old).await;
+            wire.send(5, &worker.ending(decision)).await;
+            assert_eq!(wire.frame().await, None);
+        }
+
+        let wire = &mut connect(&old).await;
+        assert_eq!(worker.end(wire, 5, decision).await, code);
+        assert_eq!(worker.write(wire, 12, "stays").await, 0);
+        assert_eq!(worker.end(wire, 5, decision).await, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_in_a_topic_that_has_moved_begin_no_transaction_at_the_old_side() {
+    let (old, worker) = left_behind().await;
+    assert_eq!(worker.stage(&mut connect(&old).await, 5, 1).await, 16);
+
+    let mut wire = connect(&old).await;
+    wire.send(5, &worker.ending(COMMIT)).await;
+    assert_eq!(wire.frame().await, None);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_producer_gets_no_epoch_from_a_cluster_that_has_nothing_left_for_it() {
     let (old, _new) = taken_over().await;

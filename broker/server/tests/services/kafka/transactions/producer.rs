@@ -96,13 +96,16 @@ impl Worker {
         wire.call(version, &request).await.topics[0].partitions[0].error_code
     }
 
-    pub(super) async fn end(&mut self, wire: &mut Wire, version: i16, commits: bool) -> i16 {
-        let request = EndTxnRequest::default()
+    pub(super) fn ending(self, commits: bool) -> EndTxnRequest {
+        EndTxnRequest::default()
             .with_transactional_id(worker_id())
             .with_producer_id(self.id)
             .with_producer_epoch(self.epoch)
-            .with_committed(commits);
-        let ended = wire.call(version, &request).await;
+            .with_committed(commits)
+    }
+
+    pub(super) async fn end(&mut self, wire: &mut Wire, version: i16, commits: bool) -> i16 {
+        let ended = wire.call(version, &self.ending(commits)).await;
         if version >= 5 && ended.error_code == 0 {
             (self.id, self.epoch, self.sequence) = (ended.producer_id, ended.producer_epoch, 0);
         }
