@@ -152,10 +152,13 @@ impl Requests {
         let mut draining = pin!(link.draining());
         let login_until = Instant::now() + LOGIN_WITHIN;
         while !self.session.has_failed() {
-            let (until, late) = match self.session.identity().is_none() && link.is_unauthenticated()
-            {
-                true => (login_until, "the client has not logged in in time"),
-                false => (Instant::now() + IDLE_MAX, "the client is idle"),
+            let is_unknown = self.session.identity().is_none() && link.is_unauthenticated();
+            let (until, late) = match self.starting.hangs_at() {
+                _ if is_unknown => (login_until, "the client has not logged in in time"),
+                Some(at) if self.services.cluster.has_taken_over() => {
+                    (at, "the client may wait for its former coordinator")
+                }
+                _ => (Instant::now() + IDLE_MAX, "the client is idle"),
             };
             let is_token = self.session.expects_token();
             let head = tokio::select! {

@@ -43,6 +43,8 @@ const IDS_APART: Range<i32> = 1..16;
 const ROUNDS_MAX: u8 = 12;
 /// Upper bound of the remembered clients. One that is forgotten is refused again.
 const MEMBERS_MAX: usize = 1_024;
+/// How long the first transaction of a connection may take from its offsets to its end.
+const FIRST_OFFSETS_WITHIN: Duration = Duration::from_secs(3);
 /// The first version of Metadata that can send a client to its bootstrap addresses.
 const METADATA_REBOOTSTRAPS: i16 = 13;
 
@@ -75,6 +77,8 @@ pub(crate) struct Starting {
     is_sent_on: AtomicBool,
     has_found_none: AtomicBool,
     first_asked: OnceLock<Instant>,
+    first_offsets: OnceLock<Instant>,
+    has_ended_transaction: AtomicBool,
     /// The latest search for a coordinator, with the hash of its key.
     searched: Mutex<Option<(Instant, u64)>>,
 }
@@ -88,6 +92,8 @@ impl Starting {
             is_sent_on: AtomicBool::new(false),
             has_found_none: AtomicBool::new(false),
             first_asked: OnceLock::new(),
+            first_offsets: OnceLock::new(),
+            has_ended_transaction: AtomicBool::new(false),
             searched: Mutex::default(),
         }
     }
@@ -99,8 +105,18 @@ impl Starting {
                 (self.is_librdkafka).store(version == API_VERSIONS, Ordering::Relaxed);
             }
             ApiKey::Fetch => self.knew_no_topic.store(false, Ordering::Relaxed),
+            ApiKey::AddOffsetsToTxn => _ = self.first_offsets.get_or_init(Instant::now),
+            ApiKey::EndTxn => self.has_ended_transaction.store(true, Ordering::Relaxed),
             _ => {}
         }
+    }
+
+    /// When to close the connection of a producer that may hang after a promotion. librdkafka waits
+    /// for the group coordinator of the old side until any of its connections changes its state.
+    pub(crate) fn hangs_at(&self) -> Option<Instant> {
+        let at = *self.first_offsets.get()? + FIRST_OFFSETS_WITHIN;
+        let has_ended = self.has_ended_transaction.load(Ordering::Relaxed);
+        (self.is_librdkafka.load(Ordering::Relaxed) && !has_ended).then_some(at)
     }
 
     /// Notes a Metadata request for the brokers alone, and refuses it after a refused request.

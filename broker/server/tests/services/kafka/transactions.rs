@@ -418,6 +418,22 @@ async fn offsets_in_a_topic_that_has_moved_begin_no_transaction_at_the_old_side(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn librdkafka_is_woken_if_it_hangs_in_its_first_offsets_at_the_new_side() {
+    let (_old, new) = taken_over().await;
+    let (ended, hung) = (&mut coordinating(&new).await, &mut connect(&new).await);
+    let mut worker = Worker::init(ended, HOUR_MS).await.unwrap();
+    ended.call(3, &ApiVersionsRequest::default()).await;
+    assert_eq!(worker.add_group(ended, 3).await, 0);
+    assert_eq!(worker.end(ended, 3, COMMIT).await, 0);
+    hung.call(3, &ApiVersionsRequest::default()).await;
+
+    assert_eq!(worker.add_group(hung, 3).await, 0);
+
+    assert_eq!(hung.frame().await, None);
+    assert_eq!(worker.end(ended, 3, COMMIT).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_producer_gets_no_epoch_from_a_cluster_that_has_nothing_left_for_it() {
     let (old, _new) = taken_over().await;
     let wire = &mut coordinating(&old).await;
