@@ -8,7 +8,7 @@ use std::time::Duration;
 use millrace_access::{Mode, Verb};
 use millrace_engine::client_sessions::{RetainedPlaces, subscription_memory_bytes};
 use millrace_node::{ClientConfirm, ClientEvent, ConnectClient, Farewell, LiveMessage, Want};
-use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
+use millrace_types::{ErrorCode, Qos, Refusal, SubjectFilter, SubjectSubscription};
 
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
@@ -201,7 +201,8 @@ impl ClientSession {
     #[crate::boxed]
     pub async fn next_event(&mut self, want: Want) -> ClientEvent {
         loop {
-            if want == Want::Messages
+            let want = self.possible(want);
+            if want != Want::OnlyEnd
                 && let Some(subject) = self.undecided.as_deref().and_then(subject_of)
             {
                 let decision = self.rights.may_receive(subject).await;
@@ -221,6 +222,7 @@ impl ClientSession {
 
     /// The next event, if it needs no waiting.
     pub fn try_next_event(&mut self, want: Want) -> Option<ClientEvent> {
+        let want = self.possible(want);
         while want == Want::OnlyEnd || self.undecided.is_none() {
             let event = self.session.try_next_event(want)?;
             if let Some(event) = self.pass(event) {
@@ -228,6 +230,15 @@ impl ClientSession {
             }
         }
         None
+    }
+
+    /// No message can pass one that waits for its decision.
+    fn possible(&self, want: Want) -> Want {
+        match self.undecided.as_deref() {
+            Some(ClientEvent::Live(it)) if it.qos == Qos::AtMostOnce => want,
+            Some(_) if want == Want::AtMostOnce => Want::OnlyEnd,
+            _ => want,
+        }
     }
 
     /// Removes a stored message from the inbox, soon and together with others. False if the packet

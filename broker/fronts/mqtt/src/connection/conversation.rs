@@ -381,8 +381,9 @@ impl Traffic {
     }
 
     fn want(&self) -> Want {
-        match self.retained.is_done() && self.has_room() {
-            true => Want::Messages,
+        match self.retained.is_done() && self.socket.has_room() {
+            true if self.deliveries.has_room() => Want::Messages,
+            true => Want::AtMostOnce,
             false => Want::OnlyEnd,
         }
     }

@@ -152,8 +152,7 @@ impl Deliveries {
         };
         self.shared += usize::from(matches!(source, Source::Shared(_)));
         self.open.insert(header.packet_id, (awaited, source));
-        self.window
-            .sent(header.packet_id, self.open.len(), Instant::now);
+        self.window.sent(self.open.len(), Instant::now);
         true
     }
 
@@ -201,8 +200,7 @@ impl Deliveries {
         self.open.get(&packet_id).filter(|it| it.0 == packet)?;
         let (_, source) = self.open.remove(&packet_id)?;
         self.shared -= usize::from(matches!(source, Source::Shared(_)));
-        self.window
-            .finished(packet_id, self.open.len(), Instant::now);
+        self.window.finished(self.open.len(), Instant::now);
         if self.open.is_empty() {
             self.open = HashMap::new();
         }

@@ -14,8 +14,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 const SIZE_MAX: u16 = 1_024;
 /// The first and smallest size of a window that adapts. Mosquitto has this one by default.
 const SIZE_MIN: u16 = 20;
-/// An empty window starts again after this time, since the next messages may be slower.
+/// A window that has needed no more than `SIZE_MIN` for this time starts again, since the next
+/// messages may be slower.
 const IDLE: Duration = Duration::from_secs(10);
+/// A client that waits this long, and then acknowledges all at once, gets `SIZE_MAX` in one step.
+const FLUSH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Upper bound of the time after which a full window doubles without an acknowledgement.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -24,7 +27,7 @@ pub(super) struct Window {
     /// The time that a full window should take; `None` if the size is fixed.
     target: Option<Duration>,
     measurement: Option<Measurement>,
-    empty_since: Option<Instant>,
+    idle_since: Option<Instant>,
     /// Runs while the window is full and can grow.
     pause: Option<Pin<Box<Sleep>>>,
 }
@@ -32,9 +35,8 @@ pub(super) struct Window {
 /// Times a full window. Its longest wait does not count: that is the network's delay, or the
 /// interval of a client that reads at once and acknowledges together, as Telegraf does.
 struct Measurement {
-    /// The delivery that has filled the window, which is the last of `count`.
-    packet_id: u16,
     count: u128,
+    acknowledged: u128,
     began: Instant,
     last_ack: Instant,
     longest_wait: Duration,
@@ -50,7 +52,7 @@ impl Window {
             },
             target: adapts.then(|| Duration::from_secs(keep_alive_s.into()) / 12),
             measurement: None,
-            empty_since: None,
+            idle_since: None,
             pause: None,
         }
     }
@@ -65,15 +67,16 @@ impl Window {
     }
 
     /// Notes a delivery, which is one of `open`.
-    pub(super) fn sent(&mut self, packet_id: u16, open: usize, now: impl Fn() -> Instant) {
-        if (self.empty_since.take()).is_some_and(|it| now() - it >= IDLE) {
+    pub(super) fn sent(&mut self, open: usize, now: impl Fn() -> Instant) {
+        let is_busy = open >= SIZE_MIN.into();
+        if (self.idle_since.take_if(|_| is_busy)).is_some_and(|it| now() - it >= IDLE) {
             self.size = SIZE_MIN;
         }
         if self.target.is_some() && self.measurement.is_none() && !self.has_room(open) {
             let began = now();
             self.measurement = Some(Measurement {
-                packet_id,
                 count: open as u128,
+                acknowledged: 0,
                 began,
                 last_ack: began,
                 longest_wait: Duration::ZERO,
@@ -82,21 +85,26 @@ impl Window {
     }
 
     /// Notes the end of a delivery, after which `open` are left.
-    pub(super) fn finished(&mut self, packet_id: u16, open: usize, now: impl Fn() -> Instant) {
+    pub(super) fn finished(&mut self, open: usize, now: impl Fn() -> Instant) {
         let Some(target) = self.target else {
             return;
         };
         self.pause = None;
         if let Some(it) = &mut self.measurement {
             let now = now();
+            it.acknowledged += 1;
             (it.longest_wait, it.last_ack) = (it.longest_wait.max(now - it.last_ack), now);
         }
-        if let Some(it) = self.measurement.take_if(|it| it.packet_id == packet_id) {
+        if let Some(it) = self.measurement.take_if(|it| it.acknowledged == it.count) {
             let took = (it.last_ack - it.began).saturating_sub(it.longest_wait);
-            self.resize((it.count - 1) * target.as_micros() / took.as_micros().max(1));
+            let fitting = (it.count - 1) * target.as_micros() / took.as_micros().max(1);
+            let fitting = u16::try_from(fitting).unwrap_or(u16::MAX);
+            let flushes = it.longest_wait >= FLUSH_INTERVAL_MIN && fitting >= SIZE_MAX;
+            let most = if flushes { SIZE_MAX } else { self.doubled() };
+            self.size = fitting.clamp(SIZE_MIN, most);
         }
-        if open == 0 && self.size > SIZE_MIN {
-            self.empty_since = Some(now());
+        if open < SIZE_MIN.into() && self.size > SIZE_MIN {
+            self.idle_since.get_or_insert_with(now);
         }
     }
 
@@ -110,20 +118,17 @@ impl Window {
             if (self.pause.get_or_insert_with(start).as_mut().poll(cx)).is_pending() {
                 return;
             }
-            (self.pause, self.measurement) = (None, None);
-            self.resize(u128::MAX);
+            (self.pause, self.size) = (None, self.doubled());
         }
     }
 
-    fn resize(&mut self, wanted: u128) {
-        let wanted = u16::try_from(wanted).unwrap_or(u16::MAX);
-        self.size = wanted.min(self.size * 2).clamp(SIZE_MIN, SIZE_MAX);
+    fn doubled(&self) -> u16 {
+        SIZE_MAX.min(self.size * 2)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
     use std::future::poll_fn;
     use std::task::{Poll, Waker};
 
@@ -131,21 +136,17 @@ mod tests {
 
     /// Lets a client handle 5000 messages in order. Returns the most that were open.
     fn burst(window: &mut Window, now: &mut Instant, each_ms: u64) -> usize {
-        let (mut open, mut ids, mut most) = (VecDeque::new(), 0..5_000, 0);
-        loop {
-            while window.has_room(open.len())
-                && let Some(id) = ids.next()
-            {
-                open.push_back(id);
-                window.sent(id, open.len(), || *now);
+        let (mut open, mut left, mut most) = (0, 5_000, 0);
+        while open + left > 0 {
+            while left > 0 && window.has_room(open) {
+                (open, left) = (open + 1, left - 1);
+                window.sent(open, || *now);
             }
-            most = most.max(open.len());
-            let Some(id) = open.pop_front() else {
-                return most;
-            };
+            (most, open) = (open.max(most), open - 1);
             *now += Duration::from_millis(each_ms);
-            window.finished(id, open.len(), || *now);
+            window.finished(open, || *now);
         }
+        most
     }
 
     #[test]
@@ -160,7 +161,11 @@ mod tests {
     fn a_client_that_was_fast_starts_again_after_a_pause() {
         let (mut window, mut now) = (Window::new(None, 60), Instant::now());
         burst(&mut window, &mut now, 1);
-        now += IDLE;
+        for _ in 0..3 {
+            now += IDLE / 2;
+            window.sent(1, || now);
+            window.finished(0, || now);
+        }
 
         assert_eq!(burst(&mut window, &mut now, 100), 50);
     }
@@ -168,18 +173,18 @@ mod tests {
     #[test]
     fn a_client_that_acknowledges_every_nine_seconds_gets_the_largest_window() {
         let (mut window, mut now) = (Window::new(None, 60), Instant::now());
-        for _ in 0..6 {
+        for _ in 0..3 {
             let ids = 1..=window.size;
             for id in ids.clone() {
-                window.sent(id, id.into(), || now);
+                window.sent(id.into(), || now);
             }
             now += Duration::from_secs(9);
             for id in ids.clone() {
                 now += Duration::from_micros(50);
-                window.finished(id, (ids.end() - id).into(), || now);
+                window.finished((ids.end() - id).into(), || now);
             }
+            assert_eq!(window.size, SIZE_MAX);
         }
-        assert_eq!(window.size, SIZE_MAX);
     }
 
     #[tokio::test]

@@ -46,6 +46,8 @@ pub struct ClientWill {
 pub enum Want {
     /// All events.
     Messages,
+    /// Messages with QoS 0, which pass the others, and `ClientEvent::Ended`.
+    AtMostOnce,
     /// Only `ClientEvent::Ended`. Messages wait.
     OnlyEnd,
 }

@@ -237,11 +237,12 @@ impl ClientSession {
         if let Some(end) = self.attachment.mailbox.ended() {
             return Poll::Ready(ClientEvent::Ended(end));
         }
-        if want == Want::Messages && (self.hold.is_none() || self.poll_hold(context).is_ready()) {
+        if want != Want::OnlyEnd && (self.hold.is_none() || self.poll_hold(context).is_ready()) {
             for _ in 0..2 {
                 let event = match self.turn {
+                    Path::Inbox if want == Want::AtMostOnce => None,
                     Path::Inbox => self.next_stored(context),
-                    Path::Watcher => self.next_live(context),
+                    Path::Watcher => self.next_live(want, context),
                 };
                 self.turn = self.turn.other();
                 if let Some(event) = event {
@@ -264,16 +265,19 @@ impl ClientSession {
         Poll::Ready(())
     }
 
-    fn next_live(&mut self, context: &mut Context<'_>) -> Option<ClientEvent> {
+    fn next_live(&mut self, want: Want, context: &Context<'_>) -> Option<ClientEvent> {
+        let takes = match want {
+            Want::AtMostOnce => Takes::AtMostOnceOnly,
+            _ => Takes::All,
+        };
         loop {
-            match self.watcher.poll_next(context) {
-                Poll::Ready(Ok(delivery)) if self.is_copy(&delivery.message, Path::Watcher) => {}
-                Poll::Ready(Ok(delivery)) => return Some(ClientEvent::Live(delivery)),
-                Poll::Ready(Err(refusal)) => {
+            match self.watcher.take(takes, Some(context.waker())) {
+                Ok(Some(delivery)) if self.is_copy(&delivery.message, Path::Watcher) => {}
+                Ok(delivery) => return delivery.map(ClientEvent::Live),
+                Err(refusal) => {
                     self.refuse(refusal);
                     return None;
                 }
-                Poll::Pending => return None,
             }
         }
     }

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::delivery::LiveDelivery;
 use super::message::LiveMessage;
+use super::watcher::Takes;
 
 /// Backlog from which on publishers are slowed down.
 const CROWDED_BYTES: usize = 1 << 20;
@@ -76,6 +77,8 @@ pub(super) struct Backlog(Mutex<BacklogState>);
 
 #[derive(Debug, Default)]
 struct BacklogState {
+    /// Those with QoS 1 and 2 that one with QoS 0 has passed. They come before `waiting`.
+    passed: VecDeque<LiveDelivery>,
     waiting: VecDeque<LiveDelivery>,
     /// Pays for the buffer of `waiting` if that is larger than `IDLE_CAPACITY`.
     buffer: Option<BudgetCharge>,
@@ -195,13 +198,17 @@ impl Backlog {
         appended
     }
 
-    /// Takes the next message. If there is none, `waker` is woken by the next one.
-    pub(super) fn take(&self, waker: Option<&Waker>) -> Result<Option<LiveDelivery>, Refusal> {
+    /// Takes the next message of a kind. If there is none, `waker` is woken by the next of any.
+    pub(super) fn take(
+        &self,
+        takes: Takes,
+        waker: Option<&Waker>,
+    ) -> Result<Option<LiveDelivery>, Refusal> {
         let mut state = self.0.lock();
         if let Some(end) = &state.end {
             return Err(Refusal::clone(end));
         }
-        let next = state.pop();
+        let next = state.pop(takes);
         if let (None, Some(waker)) = (&next, waker) {
             remember(&mut state.reader, waker);
         }
@@ -262,13 +269,31 @@ impl BacklogState {
         }
     }
 
-    fn pop(&mut self) -> Option<LiveDelivery> {
-        let Some(delivery) = self.waiting.pop_front() else {
+    fn first(&mut self) -> Option<LiveDelivery> {
+        let first = self.passed.pop_front().or_else(|| self.waiting.pop_front());
+        if first.is_none() {
+            self.passed = VecDeque::new();
             if self.buffer.take().is_some() {
                 self.waiting = VecDeque::new();
             }
+        }
+        first
+    }
+
+    fn first_at_most_once(&mut self) -> Option<LiveDelivery> {
+        if self.bytes == self.assured_bytes {
             return None;
-        };
+        }
+        let before = (self.waiting.iter()).position(|it| it.qos == Qos::AtMostOnce)?;
+        self.passed.extend(self.waiting.drain(..before));
+        self.waiting.pop_front()
+    }
+
+    fn pop(&mut self, takes: Takes) -> Option<LiveDelivery> {
+        let delivery = match takes {
+            Takes::All => self.first(),
+            Takes::AtMostOnceOnly => self.first_at_most_once(),
+        }?;
         let bytes = weight(&delivery.message);
         self.bytes -= bytes;
         if delivery.qos > Qos::AtMostOnce {

@@ -128,12 +128,12 @@ impl Watcher {
     /// # Errors
     /// As `next`.
     pub fn try_next(&self) -> Result<Option<LiveDelivery>, Refusal> {
-        self.take(None)
+        self.take(Takes::All, None)
     }
 
     /// Like `next`. Only the task that has called last is woken.
     pub fn poll_next(&self, context: &mut Context<'_>) -> Poll<Result<LiveDelivery, Refusal>> {
-        let next = self.take(Some(context.waker())).transpose();
+        let next = self.take(Takes::All, Some(context.waker())).transpose();
         next.map_or(Poll::Pending, Poll::Ready)
     }
 
@@ -148,8 +148,13 @@ impl Watcher {
         self.backlog.dropped()
     }
 
-    fn take(&self, waker: Option<&Waker>) -> Result<Option<LiveDelivery>, Refusal> {
-        while let Some(delivery) = self.backlog.take(waker)? {
+    /// Takes the next message of a kind. If there is none, `waker` is woken by the next of any.
+    pub(crate) fn take(
+        &self,
+        takes: Takes,
+        waker: Option<&Waker>,
+    ) -> Result<Option<LiveDelivery>, Refusal> {
+        while let Some(delivery) = self.backlog.take(takes, waker)? {
             let message = &delivery.message;
             if message.ttl_ms.is_none() || !message.is_expired(self.hub.live.system_time()) {
                 return Ok(Some(delivery));

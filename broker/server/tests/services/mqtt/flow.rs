@@ -74,6 +74,10 @@ async fn a_full_window_holds_messages_back_and_nothing_else() {
         let (_first, second) = (reader.message().await, reader.message().await);
         reader.ping().await;
         reader.publish(message_at("b", "", AtLeastOnce)).await;
+        for payload in ["passes", "passes too"] {
+            writer.publish(message_at("a", payload, AtMostOnce)).await;
+            assert_eq!(reader.message().await.payload, payload);
+        }
         reader.send([Packet::PubAck(ack(second.packet_id))]).await;
         assert_eq!(reader.message().await.payload, "3");
     }
