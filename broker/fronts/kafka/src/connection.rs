@@ -124,6 +124,15 @@ fn is_of_consumer(key: ApiKey, version: i16, body: &Reader) -> bool {
     }
 }
 
+/// True for the requests by which a consumer or a transaction comes to a group.
+const fn joins_group(key: ApiKey) -> bool {
+    use ApiKey::{AddOffsetsToTxn, ConsumerGroupHeartbeat, FindCoordinator, JoinGroup};
+    matches!(
+        key,
+        FindCoordinator | JoinGroup | ConsumerGroupHeartbeat | AddOffsetsToTxn
+    )
+}
+
 async fn write_all(
     socket: &mut WriteHalf<Connection>,
     link: &Link,
@@ -250,14 +259,7 @@ impl Requests {
                     response = answer(&call, body, id) => response,
                     error = closed(&mut self.socket) => Err(error),
                 };
-                let joins = matches!(
-                    api.key,
-                    ApiKey::FindCoordinator
-                        | ApiKey::JoinGroup
-                        | ApiKey::ConsumerGroupHeartbeat
-                        | ApiKey::AddOffsetsToTxn
-                );
-                if !joins && link.is_handed_over() {
+                if !joins_group(api.key) && link.is_handed_over() {
                     self.starting.refuse_admin(&call);
                 } else if link.is_handed_over() && response.is_ok() {
                     self.starting.refuse(&call, 0);

@@ -77,7 +77,7 @@ pub(super) struct Backlog(Mutex<BacklogState>);
 
 #[derive(Debug, Default)]
 struct BacklogState {
-    /// Those with QoS 1 and 2 that one with QoS 0 has passed. They come before `waiting`.
+    /// Messages with QoS 1 and 2 that one with QoS 0 has passed. They come before `waiting`.
     passed: VecDeque<LiveDelivery>,
     waiting: VecDeque<LiveDelivery>,
     /// Pays for the buffer of `waiting` if that is larger than `IDLE_CAPACITY`.
