@@ -80,7 +80,7 @@ struct BacklogState {
     /// Messages with QoS 1 and 2 that one with QoS 0 has passed. They come before `waiting`.
     passed: VecDeque<LiveDelivery>,
     waiting: VecDeque<LiveDelivery>,
-    /// Pays for the buffer of `waiting` if that is larger than `IDLE_CAPACITY`.
+    /// Pays for both buffers if they are larger than `IDLE_CAPACITY`.
     buffer: Option<BudgetCharge>,
     bytes: usize,
     /// The part of `bytes` with QoS 1 and 2.
@@ -261,11 +261,11 @@ impl BacklogState {
         if delivery.qos > Qos::AtMostOnce {
             self.assured_bytes += bytes;
         }
-        let before = self.waiting.capacity();
         self.waiting.push_back(delivery);
-        let capacity = self.waiting.capacity();
-        if capacity > before.max(IDLE_CAPACITY) {
-            self.buffer = Some(budget.charge(capacity * size_of::<LiveDelivery>()));
+        let capacity = self.waiting.capacity() + self.passed.capacity();
+        let bytes = capacity * size_of::<LiveDelivery>();
+        if capacity > IDLE_CAPACITY && self.buffer.as_ref().is_none_or(|it| it.bytes < bytes) {
+            self.buffer = Some(budget.charge(bytes));
         }
     }
 
@@ -344,6 +344,9 @@ fn too_slow(bytes: usize) -> Refusal {
 
 #[cfg(test)]
 mod tests {
+    use millrace_proto::v1;
+    use millrace_types::Wall;
+
     use super::*;
 
     #[test]
@@ -355,5 +358,35 @@ mod tests {
         assert!(b.allows(1 << 20, Qos::AtMostOnce) && !b.allows(3 << 20, Qos::AtMostOnce));
         drop(held);
         assert!(b.allows(3 << 20, Qos::AtMostOnce));
+    }
+
+    #[test]
+    fn messages_that_were_passed_count_against_the_budget() {
+        let budget = Arc::new(BacklogBudget::new(6 << 20, Arc::default()));
+        let (record, now) = (v1::Message::default(), Wall::default());
+        let message = Arc::new(LiveMessage::new(
+            &record,
+            Qos::AtLeastOnce,
+            false,
+            None,
+            now,
+        ));
+        let mut state = BacklogState::default();
+        for _ in 0..1_000 {
+            for qos in [Qos::AtLeastOnce, Qos::AtMostOnce] {
+                let delivery = LiveDelivery {
+                    message: Arc::clone(&message),
+                    qos,
+                    retain: false,
+                    subscription_ids: Vec::new(),
+                };
+                state.push(delivery, &budget);
+            }
+            assert!(state.pop(Takes::AtMostOnceOnly).is_some());
+        }
+        assert!(budget.used() > 1_000 * size_of::<LiveDelivery>());
+
+        while state.pop(Takes::All).is_some() {}
+        assert_eq!(budget.used(), weight(&message));
     }
 }
