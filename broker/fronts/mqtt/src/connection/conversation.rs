@@ -238,8 +238,8 @@ impl Conversation {
                     false => members.settle(lease, ack.reason),
                 }
             }
-            Some(Source::Live) => self.traffic.retained.acknowledge(ack.packet_id),
-            None => {}
+            Some(Source::Retained) => self.traffic.retained.acknowledge(ack.packet_id),
+            Some(Source::Live) | None => {}
         }
     }
 
@@ -376,10 +376,6 @@ impl Conversation {
 }
 
 impl Traffic {
-    fn has_room(&self) -> bool {
-        self.deliveries.has_room() && self.socket.has_room()
-    }
-
     fn want(&self) -> Want {
         match self.retained.is_done() && self.socket.has_room() {
             true if self.deliveries.has_room() => Want::Messages,
@@ -423,8 +419,10 @@ impl Traffic {
     fn send_retained(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
         let mut count = 0;
         while count < TURN_MESSAGES_MAX
-            && self.has_room()
-            && let Poll::Ready(Some(next)) = self.retained.poll_next(context, &self.client)?
+            && self.socket.has_room()
+            && let has_room = self.deliveries.has_room_for_retained()
+            && let Poll::Ready(Some(next)) =
+                self.retained.poll_next(context, &self.client, has_room)?
         {
             let open = (self.deliveries).send_live(&next, &self.client, &mut self.socket.output);
             self.retained.sent(open);

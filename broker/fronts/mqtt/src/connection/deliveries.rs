@@ -26,6 +26,7 @@ const FIRST_OWN_ID: u16 = 32_769;
 #[derive(Debug)]
 pub(super) enum Source {
     Live,
+    Retained,
     Inbox,
     Shared(Lease),
 }
@@ -42,6 +43,8 @@ pub(super) struct Deliveries {
     open: HashMap<u16, (Awaited, Source)>,
     /// How many of `open` are from shared subscriptions.
     shared: usize,
+    /// How many of `open` have the retain flag, and are in no inbox or queue.
+    retained: usize,
     window: Window,
     last_id: u16,
     /// PUBRELs in the order of their PUBRECs, each with the commit that it waits for.
@@ -56,6 +59,7 @@ impl Deliveries {
         Self {
             open: HashMap::new(),
             shared: 0,
+            retained: 0,
             window,
             last_id: seed | 0x8000,
             releases: VecDeque::new(),
@@ -74,6 +78,11 @@ impl Deliveries {
         open < self.window().into() && self.window.has_room(open - self.shared)
     }
 
+    /// Only retained messages fill an adapting window for these, because all others wait for them.
+    pub(super) fn has_room_for_retained(&self) -> bool {
+        self.open.len() < self.window().into() && self.window.has_room(self.retained)
+    }
+
     pub(super) fn has_room_for_shared(&self) -> bool {
         self.window.has_room(self.open.len())
     }
@@ -87,7 +96,11 @@ impl Deliveries {
     ) -> Option<u16> {
         let packet_id = self.free_id(delivery.qos);
         let header = header(delivery, packet_id, client);
-        let is_sent = self.send_cached(delivery, header, Source::Live, client, out);
+        let source = match delivery.retain {
+            true => Source::Retained,
+            false => Source::Live,
+        };
+        let is_sent = self.send_cached(delivery, header, source, client, out);
         if is_sent {
             out.hold(&delivery.message);
         }
@@ -151,6 +164,7 @@ impl Deliveries {
             Qos::ExactlyOnce => Awaited::Received,
         };
         self.shared += usize::from(matches!(source, Source::Shared(_)));
+        self.retained += usize::from(matches!(source, Source::Retained));
         self.open.insert(header.packet_id, (awaited, source));
         self.window.sent(self.open.len(), Instant::now);
         true
@@ -200,6 +214,7 @@ impl Deliveries {
         self.open.get(&packet_id).filter(|it| it.0 == packet)?;
         let (_, source) = self.open.remove(&packet_id)?;
         self.shared -= usize::from(matches!(source, Source::Shared(_)));
+        self.retained -= usize::from(matches!(source, Source::Retained));
         self.window.finished(self.open.len(), Instant::now);
         if self.open.is_empty() {
             self.open = HashMap::new();

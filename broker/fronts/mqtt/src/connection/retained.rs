@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use millrace_cluster::{ClientSession, LastValues, LiveDelivery, LiveMessage};
-use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
+use millrace_types::{ErrorCode, Qos, Refusal, SubjectFilter, SubjectSubscription};
 
 use super::client::Client;
 use crate::reserved;
@@ -55,6 +55,8 @@ pub(super) struct Retained {
 struct Reading {
     subscription: SubjectSubscription,
     values: Values,
+    /// The next value, if it waits for room in the window.
+    held: Option<Read>,
     is_resumed: bool,
     /// `None` unless the progress is stored.
     place: Option<Place>,
@@ -104,14 +106,20 @@ impl Retained {
         }
     }
 
-    /// `None` if there are no more. Each message has to be followed by `sent`.
+    /// `None` if there are no more. Each message has to be followed by `sent`. Without room in the
+    /// window, a value with QoS 1 or 2 is pending, and the caller has to ask again when there is.
     pub(super) fn poll_next(
         &mut self,
         context: &mut Context<'_>,
         client: &Arc<Client>,
+        has_room: bool,
     ) -> Poll<Result<Option<LiveDelivery>, Refusal>> {
         while let Some(reading) = self.current(context, client) {
-            let next = match ready!(reading.values.poll_next_unpin(context)).transpose() {
+            let next = match reading.held.take() {
+                None => ready!(reading.values.poll_next_unpin(context)).transpose(),
+                held => Ok(held),
+            };
+            let next = match next {
                 // A permission that is gone would end each further connection.
                 Err(it) if reading.is_resumed && it.code == ErrorCode::Forbidden => None,
                 next => next?,
@@ -132,6 +140,10 @@ impl Retained {
                 LiveDelivery::matching(&message, Some(&client.id), [&reading.subscription]);
             let now = client.cluster.live_time();
             if let Some(mut delivery) = matched.filter(|_| !message.is_expired(now)) {
+                if !has_room && delivery.qos > Qos::AtMostOnce {
+                    reading.held = Some(Read::Value(message, is_in_order));
+                    return Poll::Pending;
+                }
                 delivery.retain = true;
                 if is_in_order {
                     reading.latest.clone_from(&message.subject);
@@ -236,6 +248,7 @@ impl Retained {
             self.reading = Some(Box::new(Reading {
                 subscription,
                 values,
+                held: None,
                 is_resumed,
                 place,
                 latest,

@@ -84,8 +84,49 @@ async fn a_full_window_holds_messages_back_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_subscription_waits_for_a_full_window_only_with_a_retained_message_that_needs_it() {
+    let (_node, address) = node().await;
+    let narrow = Connect {
+        receive_max: Some(1),
+        ..clean("worker")
+    };
+    let mut worker = Device::connect(address, narrow).await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+    for (topic, qos) in [("light", AtMostOnce), ("assured", AtLeastOnce)] {
+        let value = Publish {
+            retain: true,
+            ..message_at(topic, "old", qos)
+        };
+        writer.publish(value).await;
+    }
+    worker.subscribe("jobs", AtLeastOnce).await;
+    writer.publish(message_at("jobs", "", AtLeastOnce)).await;
+    let job = worker.message().await;
+
+    worker.subscribe("reply", AtLeastOnce).await;
+    writer.publish(message_at("reply", "yes", AtMostOnce)).await;
+    assert_eq!(worker.message().await.payload, "yes");
+    worker.subscribe("light", AtLeastOnce).await;
+    assert_eq!(worker.message().await.payload, "old");
+
+    worker.subscribe("assured", AtLeastOnce).await;
+    (writer.publish(message_at("assured", "new", AtMostOnce))).await;
+    writer.publish(message_at("other", "", AtLeastOnce)).await;
+    worker.ping().await;
+    worker.send([Packet::PubAck(ack(job.packet_id))]).await;
+    assert_eq!(worker.message().await.payload, "old");
+    assert_eq!(worker.message().await.payload, "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_ping_of_a_slow_client_waits_behind_twenty_messages_at_most() {
     let (_node, address) = node().await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+    let settings = Publish {
+        retain: true,
+        ..message_at("settings", "on", AtLeastOnce)
+    };
+    writer.publish(settings).await;
     for (connect, filter) in [
         (older(clean("clean")), "a"),
         (lasting("lasting"), "a"),
@@ -97,7 +138,6 @@ async fn the_ping_of_a_slow_client_waits_behind_twenty_messages_at_most() {
         };
         let mut reader = Device::connect(address, usual).await;
         reader.subscribe(filter, AtLeastOnce).await;
-        let mut writer = Device::connect(address, clean("writer")).await;
         for number in 1..=100 {
             let message = message_at("a", &number.to_string(), AtLeastOnce);
             writer.publish(message).await;
@@ -109,6 +149,10 @@ async fn the_ping_of_a_slow_client_waits_behind_twenty_messages_at_most() {
 
         reader.ping().await;
 
+        reader.subscribe("settings", AtLeastOnce).await;
+        assert_eq!(reader.receive().await.topic, "settings");
+        // If the window had doubled to make room, further jobs would come first.
+        reader.ping().await;
         if filter.starts_with("$share") {
             reader.subscribe("reply", AtLeastOnce).await;
             writer.publish(message_at("reply", "", AtLeastOnce)).await;
