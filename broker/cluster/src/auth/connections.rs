@@ -86,6 +86,7 @@ pub(crate) struct ConnectionTable {
     last_id: AtomicU64,
     is_cut_off: AtomicBool,
     has_handovers: AtomicBool,
+    has_taken_over: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -280,6 +281,7 @@ impl Default for ConnectionTable {
             sent_away: Mutex::default(),
             is_cut_off: AtomicBool::new(false),
             has_handovers: AtomicBool::new(false),
+            has_taken_over: AtomicBool::new(false),
             last_id: AtomicU64::new(first.unwrap_or(0)),
         }
     }

@@ -43,7 +43,7 @@ const IDS_APART: Range<i32> = 1..16;
 const ROUNDS_MAX: u8 = 12;
 /// Upper bound of the remembered clients. One that is forgotten is refused again.
 const MEMBERS_MAX: usize = 1_024;
-/// How long the first transaction of a connection may take from its offsets to its end.
+/// How long a connection may take from its first offsets to the end of their transaction.
 const FIRST_OFFSETS_WITHIN: Duration = Duration::from_secs(3);
 /// The first version of Metadata that can send a client to its bootstrap addresses.
 const METADATA_REBOOTSTRAPS: i16 = 13;
@@ -106,7 +106,9 @@ impl Starting {
             }
             ApiKey::Fetch => self.knew_no_topic.store(false, Ordering::Relaxed),
             ApiKey::AddOffsetsToTxn => _ = self.first_offsets.get_or_init(Instant::now),
-            ApiKey::EndTxn => self.has_ended_transaction.store(true, Ordering::Relaxed),
+            ApiKey::EndTxn if self.first_offsets.get().is_some() => {
+                self.has_ended_transaction.store(true, Ordering::Relaxed);
+            }
             _ => {}
         }
     }

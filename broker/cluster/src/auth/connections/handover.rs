@@ -38,6 +38,12 @@ impl AuthLayer {
             let mut known = KnownLinks::default();
             loop {
                 let view = Arc::clone(&views.borrow_and_update());
+                if (view.topology().into_iter().flat_map(Topology::links))
+                    .any(ClusterLink::is_promoted)
+                {
+                    let table = cluster.connection_table();
+                    table.has_taken_over.store(true, Ordering::Relaxed);
+                }
                 cluster.obey_handovers(&view, &mut known);
                 drop(view);
                 tokio::select! {
@@ -150,12 +156,12 @@ impl AuthLayer {
         self.has_handovers() && first_promoted(&self.present_view()).is_some()
     }
 
-    /// True if a link of this cluster is promoted, so that clients may come from its source.
+    /// True if this broker has seen a promoted link since it started. Idle clients may come from
+    /// its source long after the link is deleted.
     #[must_use]
     pub fn has_taken_over(&self) -> bool {
-        let view = self.present_view();
-        let mut links = view.topology().into_iter().flat_map(Topology::links);
-        links.any(ClusterLink::is_promoted)
+        let table = self.connection_table();
+        table.has_taken_over.load(Ordering::Relaxed)
     }
 
     /// The stage of a handover from which on a caller's publishes wait, instead of `usual`. Those

@@ -22,7 +22,7 @@ use super::{address, connect, listening, node};
 use crate::access::using;
 use crate::support::{Node, assert_refused, channel, detail, eventually, payloads, queue, topic};
 
-async fn links(node: &Node) -> LinksClient<Channel> {
+pub(super) async fn links(node: &Node) -> LinksClient<Channel> {
     LinksClient::new(channel(node.running().addresses().control.to_string()).await)
 }
 

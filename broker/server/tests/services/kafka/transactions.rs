@@ -20,6 +20,7 @@ use super::admin::{create, new_topic, open};
 use super::cursors::{commit, committed};
 use super::groups::{coordinating, enter, id};
 use super::handover::{take_over, taken_over, taken_over_beside};
+use super::link::links;
 use super::login::log_in;
 use super::nodes::three;
 use super::times::{LARGEST, find};
@@ -420,12 +421,16 @@ async fn offsets_in_a_topic_that_has_moved_begin_no_transaction_at_the_old_side(
 #[tokio::test(flavor = "multi_thread")]
 async fn librdkafka_is_woken_if_it_hangs_in_its_first_offsets_at_the_new_side() {
     let (_old, new) = taken_over().await;
+    let link = v1::DeleteLinkRequest { name: "old".into() };
+    links(&new).await.delete(link).await.unwrap();
     let (ended, hung) = (&mut coordinating(&new).await, &mut connect(&new).await);
     let mut worker = Worker::init(ended, HOUR_MS).await.unwrap();
     ended.call(3, &ApiVersionsRequest::default()).await;
     assert_eq!(worker.add_group(ended, 3).await, 0);
     assert_eq!(worker.end(ended, 3, COMMIT).await, 0);
     hung.call(3, &ApiVersionsRequest::default()).await;
+    // The end of a transaction before any offsets proves nothing.
+    assert_eq!(worker.end(hung, 3, COMMIT).await, 0);
 
     assert_eq!(worker.add_group(hung, 3).await, 0);
 
