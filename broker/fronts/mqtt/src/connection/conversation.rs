@@ -48,6 +48,8 @@ struct Traffic {
     deliveries: Deliveries,
     retained: Retained,
     members: Members,
+    /// True if subscriptions have just changed. Replies, pings and messages then get a turn.
+    has_subscribed: bool,
 }
 
 /// The work of a turn that needs the session.
@@ -77,6 +79,7 @@ impl Conversation {
                 deliveries: welcome.deliveries,
                 retained: Retained::default(),
                 members: Members::default(),
+                has_subscribed: false,
             },
         }
     }
@@ -207,7 +210,7 @@ impl Conversation {
         match packet {
             Packet::Publish(publish) => requests.publish(publish, bytes, out.dialect.version)?,
             Packet::PubRel(ack) => requests.release(ack.packet_id, bytes),
-            Packet::Subscribe(it) => requests.call(SessionCall::Subscribe(it), bytes),
+            Packet::Subscribe(it) => requests.subscribe(it, bytes),
             Packet::Unsubscribe(it) => requests.call(SessionCall::Unsubscribe(it), bytes),
             Packet::PubAck(ack) => self.settle(&ack, Awaited::Ack),
             Packet::PubRec(ack) if ack.reason.is_failure() => self.settle(&ack, Awaited::Received),
@@ -257,17 +260,19 @@ impl Conversation {
 
     async fn call(&mut self, call: SessionCall) -> Result<(), Fault> {
         let is_older = self.traffic.socket.output.dialect.version != Version::V5;
-        let reply = match call {
+        let replies = match call {
             // A refusal would make the client send all its open messages again.
             SessionCall::PublishOnce(..) if is_older && self.session.lacks_disk_space() => {
                 self.traffic.requests.postpone(call);
                 return Ok(());
             }
-            SessionCall::Subscribe(request) => {
-                Packet::SubAck(Box::pin(self.subscriptions().subscribe(request)).await?)
+            SessionCall::Subscribe(burst) => {
+                let replies = Box::pin(self.subscriptions().subscribe(burst)).await?;
+                replies.into_iter().map(Packet::SubAck).collect()
             }
             SessionCall::Unsubscribe(request) => {
-                Packet::UnsubAck(Box::pin(self.subscriptions().unsubscribe(request)).await?)
+                let reply = Box::pin(self.subscriptions().unsubscribe(request)).await?;
+                vec![Packet::UnsubAck(reply)]
             }
             SessionCall::PublishOnce(packet_id, ticket, message, memory) => {
                 let confirm = Confirm::Stored(self.session.publish_once(packet_id, *message).await);
@@ -295,7 +300,10 @@ impl Conversation {
                 return Ok(());
             }
         };
-        self.traffic.socket.output.reply(reply);
+        for reply in replies {
+            self.traffic.socket.output.reply(reply);
+        }
+        self.traffic.has_subscribed = true;
         self.traffic.socket.pause();
         Ok(())
     }
@@ -389,7 +397,11 @@ impl Traffic {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<Option<Turn>, Ending> {
         let (client, out) = (&self.client, &mut self.socket.output);
         let was_admitted = self.requests.is_admitted();
-        let call = self.requests.advance(context, client, out)?.map(Box::new);
+        let has_subscribed = std::mem::take(&mut self.has_subscribed);
+        let call = match has_subscribed {
+            true => None,
+            false => self.requests.advance(context, client, out)?.map(Box::new),
+        };
         // A fault must not drop a call whose successors the end would still carry out.
         if call.is_some() {
             return Ok(Some(Turn {
@@ -412,7 +424,7 @@ impl Traffic {
         if !has_input && let Poll::Ready(fault) = self.socket.poll_silence(context) {
             return Err(fault.into());
         }
-        Ok((has_sent || has_input).then_some(Turn { call, has_input }))
+        Ok((has_sent || has_input || has_subscribed).then_some(Turn { call, has_input }))
     }
 
     /// Returns true if there were any retained messages to send.

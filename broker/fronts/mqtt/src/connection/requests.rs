@@ -28,6 +28,7 @@ use super::client::Client;
 use super::members::Lease;
 use super::output::Output;
 use super::replies::{Confirm, RECEIVE_MAX, Replies, Ticket};
+use super::subscriptions::STEP_MAX;
 use crate::fault::{Fault, is_denied};
 use crate::packet::{Publish, ReasonCode, Subscribe, Unsubscribe, Version};
 use crate::{message, reserved};
@@ -50,7 +51,8 @@ pub(super) enum IdStore {
 
 /// A request that needs the session.
 pub(super) enum SessionCall {
-    Subscribe(Subscribe),
+    /// Packets that follow each other, and so share their commits.
+    Subscribe(Vec<Subscribe>),
     Unsubscribe(Unsubscribe),
     PublishOnce(u16, Ticket, Box<LiveMessage>, Option<Reservation>),
     Release(u16),
@@ -171,11 +173,24 @@ impl Requests {
         self.push(Request::Session(call), bytes);
     }
 
+    pub(super) fn subscribe(&mut self, request: Subscribe, bytes: usize) {
+        match self.waiting.back_mut() {
+            Some((Request::Session(SessionCall::Subscribe(earlier)), size))
+                if earlier.iter().map(|it| it.filters.len()).sum::<usize>() < STEP_MAX =>
+            {
+                earlier.push(request);
+                *size += bytes;
+                self.waiting_bytes += bytes;
+            }
+            _ => self.call(SessionCall::Subscribe(vec![request]), bytes),
+        }
+    }
+
     /// True if a SUBSCRIBE with this filter waits.
     pub(super) fn will_subscribe(&self, filter: &str) -> bool {
         self.waiting.iter().any(|(request, _)| {
             matches!(request, Request::Session(SessionCall::Subscribe(it))
-                if it.filters.iter().any(|asked| asked.filter == filter))
+                if it.iter().flat_map(|it| &it.filters).any(|asked| asked.filter == filter))
         })
     }
 

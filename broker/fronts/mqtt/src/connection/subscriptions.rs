@@ -1,5 +1,5 @@
 //! Carries out SUBSCRIBE and UNSUBSCRIBE. Each filter has its own result, and the plain filters of
-//! a packet go to the session together. A refusal that a new connection may not meet ends this one,
+//! a burst go to the session together. A refusal that a new connection may not meet ends this one,
 //! because clients subscribe again after a reconnect, and hardly ever after a failed SUBACK.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const MEMBERS_MAX: usize = 100;
 const MEMBER_WINDOW_MAX: u16 = 128;
 
 /// Upper bound for the parsed filters that wait for the session. Each can take 30 times its text.
-const STEP_MAX: usize = 100;
+pub(super) const STEP_MAX: usize = 100;
 
 type Outcome = Result<ReasonCode, Fault>;
 
@@ -37,16 +37,19 @@ pub(super) struct Subscriptions<'a> {
 }
 
 impl Subscriptions<'_> {
-    pub(super) async fn subscribe(&mut self, request: Subscribe) -> Result<SubAck, Fault> {
+    pub(super) async fn subscribe(&mut self, burst: Vec<Subscribe>) -> Result<Vec<SubAck>, Fault> {
+        let packets = Vec::from_iter(burst.iter().map(|it| (it.packet_id, it.filters.len())));
+        let filters = (burst.into_iter())
+            .flat_map(|it| std::iter::repeat(it.subscription_id).zip(it.filters));
         let (mut outcomes, mut plain) = (Vec::new(), Vec::new());
         let is_bridge = self.client.is_bridge;
-        for (at, asked) in request.filters.into_iter().enumerate() {
+        for (at, (id, asked)) in filters.enumerate() {
             let subscription = |filter: &Filter, qos| SubjectSubscription {
                 filter: filter.subjects(),
                 qos,
                 no_local: asked.no_local || is_bridge && matches!(filter, Filter::Plain(_)),
                 retain_as_published: asked.retain_as_published || is_bridge,
-                id: request.subscription_id,
+                id,
             };
             self.client.note_filter(&asked.filter);
             let served = self.served(&asked.filter);
@@ -72,7 +75,8 @@ impl Subscriptions<'_> {
             }
         }
         self.subscribe_plain(plain, &mut outcomes).await?;
-        Ok(reply(self.client, request.packet_id, outcomes))
+        let reply = |(id, count)| reply(self.client, id, outcomes.drain(..count).collect());
+        Ok(packets.into_iter().map(reply).collect())
     }
 
     /// Parses a filter, and refuses one that would stay silent.

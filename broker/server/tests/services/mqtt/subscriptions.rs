@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_cluster::{Caller, ConnectClient, LiveOptions, SessionStart};
-use millrace_mqtt::packet::{RetainHandling, Subscribe, SubscribeFilter};
+use millrace_mqtt::packet::{RetainHandling, Subscribe, SubscribeFilter, Unsubscribe};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode};
 
@@ -34,6 +34,71 @@ async fn each_filter_of_a_packet_has_its_own_result() {
         let reason = device.publish(message_at(topic, "", AtLeastOnce)).await;
         assert_eq!(reason, ReasonCode::NoMatchingSubscribers, "{topic}");
     }
+}
+
+/// A SUBSCRIBE whose subscription id is its packet id.
+fn subscribe(packet_id: u16, filter: &str) -> Packet {
+    Packet::Subscribe(Subscribe {
+        packet_id,
+        subscription_id: Some(packet_id.into()),
+        filters: vec![SubscribeFilter::new(filter, AtLeastOnce)],
+        ..Subscribe::default()
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_subscribe_of_a_burst_has_its_own_reply_and_retained_message() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, lasting("a")).await;
+    let valid = || (1..=250).filter(|id| id % 7 != 0);
+    for id in valid() {
+        device.publish(retained(&format!("a/{id}"), "on")).await;
+    }
+    let filter = |id| format!("a/{id}{}", if id % 7 == 0 { "#" } else { "" });
+    (device.send((1..=250).map(|id| subscribe(id, &filter(id))))).await;
+
+    let (mut replies, mut values) = (Vec::new(), Vec::new());
+    while replies.len() < 250 || values.len() < valid().count() {
+        match device.next().await {
+            Some(Packet::SubAck(it)) => replies.push((it.packet_id, it.reasons[0].is_failure())),
+            Some(Packet::Publish(it)) => {
+                values.push((it.topic, it.subscription_ids));
+                device.send([Packet::PubAck(ack(it.packet_id))]).await;
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    assert!(
+        replies
+            .into_iter()
+            .eq((1..=250).map(|id| (id, id % 7 == 0)))
+    );
+    let expected = valid().map(|id| (format!("a/{id}"), vec![id]));
+    assert_eq!(values, Vec::from_iter(expected));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ping_does_not_wait_for_the_end_of_a_burst_of_subscriptions() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, lasting("a")).await;
+    let unsubscribe = Packet::Unsubscribe(Unsubscribe {
+        packet_id: 9_999,
+        filters: vec!["a".to_owned()],
+        ..Unsubscribe::default()
+    });
+    let burst = (1..=500).flat_map(|id| [subscribe(id, "a"), unsubscribe.clone()]);
+    device.send(burst).await;
+    device.next().await;
+
+    device.send([Packet::PingReq]).await;
+
+    for _ in 1..1_000 {
+        if device.next().await.unwrap() == Packet::PingResp {
+            return;
+        }
+    }
+    panic!("all replies came before PINGRESP");
 }
 
 #[tokio::test(flavor = "multi_thread")]
