@@ -440,6 +440,7 @@ impl Traffic {
             self.retained.sent(open);
             count += 1;
         }
+        self.retained.read_ahead(context, &self.client);
         Ok(count > 0)
     }
 

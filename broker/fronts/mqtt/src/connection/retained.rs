@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use futures::stream::{self, BoxStream};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use millrace_cluster::{ClientSession, LastValues, LiveDelivery, LiveMessage};
 use millrace_types::{ErrorCode, Qos, Refusal, SubjectFilter, SubjectSubscription};
 
@@ -19,8 +20,13 @@ use crate::reserved;
 
 /// Progress is stored after this many steps. So many messages may come twice if the broker dies.
 const UNSAVED_MAX: usize = 256;
+/// Number of subscriptions that are read before their turn, since each read asks a leader.
+const AHEAD_MAX: usize = 64;
+/// A subscription with more than this is read again in its turn, page by page.
+const AHEAD_BYTES_MAX: usize = 16 << 10;
 
 type Values = BoxStream<'static, Result<Read, Refusal>>;
+type ReadAhead = MaybeDone<BoxFuture<'static, Values>>;
 
 enum Read {
     /// A value, and whether all with earlier subjects have come.
@@ -39,11 +45,20 @@ pub(super) enum Backlog {
     Resumed(String),
 }
 
+impl Backlog {
+    fn after(&self) -> String {
+        match self {
+            Self::Unstored | Self::Stored => String::new(),
+            Self::Resumed(after) => after.clone(),
+        }
+    }
+}
+
 /// At most one entry for each subscription.
 #[derive(Default)]
 pub(super) struct Retained {
     /// By numbers that grow in the order of the subscriptions.
-    waiting: BTreeMap<u64, (SubjectSubscription, Backlog)>,
+    waiting: BTreeMap<u64, (SubjectSubscription, Backlog, Option<ReadAhead>)>,
     numbers: BTreeMap<SubjectFilter, u64>,
     /// The subscription whose turn it is.
     reading: Option<Box<Reading>>,
@@ -90,7 +105,7 @@ impl Retained {
         self.remove(&subscription.filter);
         let number = self.waiting.last_key_value().map_or(0, |last| last.0 + 1);
         self.numbers.insert(subscription.filter.clone(), number);
-        self.waiting.insert(number, (subscription, backlog));
+        self.waiting.insert(number, (subscription, backlog, None));
     }
 
     pub(super) fn remove(&mut self, filter: &SubjectFilter) {
@@ -154,6 +169,21 @@ impl Retained {
         // An empty map keeps its first node.
         (self.waiting, self.numbers) = (BTreeMap::new(), BTreeMap::new());
         Poll::Ready(Ok(None))
+    }
+
+    /// Reads for the next subscriptions side by side.
+    pub(super) fn read_ahead(&mut self, context: &mut Context<'_>, client: &Arc<Client>) {
+        for (subscription, backlog, ahead) in self.waiting.values_mut().take(AHEAD_MAX) {
+            let open = || {
+                values(
+                    Arc::clone(client),
+                    subscription.filter.clone(),
+                    backlog.after(),
+                )
+            };
+            let start = || maybe_done(read_if_small(open(), open()).boxed());
+            _ = ahead.get_or_insert_with(start).poll_unpin(context);
+        }
     }
 
     /// Notes that the latest message is sent, with its packet id if the client acknowledges it.
@@ -231,19 +261,17 @@ impl Retained {
             self.reading = self.interrupted.remove(at).map(Box::new);
             self.interrupted.shrink_to_fit();
         } else if self.reading.is_none() {
-            let (_, (subscription, backlog)) = self.waiting.pop_first()?;
+            let (_, (subscription, backlog, ahead)) = self.waiting.pop_first()?;
             let (filter, _) = self.numbers.remove_entry(&subscription.filter)?;
-            let is_resumed = matches!(backlog, Backlog::Resumed(_));
-            let after = match backlog {
-                Backlog::Unstored => None,
-                Backlog::Stored => Some(String::new()),
-                Backlog::Resumed(after) => Some(after),
+            let (is_resumed, latest) = (matches!(backlog, Backlog::Resumed(_)), backlog.after());
+            let values = match ahead {
+                Some(MaybeDone::Done(values)) => values,
+                Some(MaybeDone::Future(values)) => values.flatten_stream().boxed(),
+                Some(MaybeDone::Gone) | None => values(Arc::clone(client), filter, latest.clone()),
             };
-            let latest = after.clone().unwrap_or_default();
-            let values = values(Arc::clone(client), filter, latest.clone());
-            let place = after.map(|after| Place {
+            let place = (!matches!(backlog, Backlog::Unstored)).then(|| Place {
                 filter: Arc::new(subscription.filter.clone()),
-                after,
+                after: latest.clone(),
             });
             self.reading = Some(Box::new(Reading {
                 subscription,
@@ -272,6 +300,19 @@ fn values(client: Arc<Client>, filter: SubjectFilter, after: String) -> Values {
     // The broker's own values come first, out of the order of subjects.
     let own = own.map(|it| Ok(Read::Value(it, false)));
     own.chain(stored.try_flatten()).boxed()
+}
+
+/// Returns all `values` from memory, or else `unread`, which has the same.
+async fn read_if_small(mut values: Values, unread: Values) -> Values {
+    let (mut reads, mut bytes) = (Vec::new(), 0);
+    while let Some(read) = values.next().await {
+        match &read {
+            Ok(Read::Value(it, _)) if bytes + it.size() <= AHEAD_BYTES_MAX => bytes += it.size(),
+            _ => return unread,
+        }
+        reads.push(read);
+    }
+    stream::iter(reads).boxed()
 }
 
 /// A reader, whether it is interrupted, and whether it has kept the order of subjects so far.

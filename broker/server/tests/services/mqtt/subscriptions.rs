@@ -52,7 +52,9 @@ async fn each_subscribe_of_a_burst_has_its_own_reply_and_retained_message() {
     let mut device = Device::connect(address, lasting("a")).await;
     let valid = || (1..=250).filter(|id| id % 7 != 0);
     for id in valid() {
-        device.publish(retained(&format!("a/{id}"), "on")).await;
+        // The large ones are not kept when they are read ahead.
+        let payload = "x".repeat(if id % 10 == 0 { 20_000 } else { 1 });
+        device.publish(retained(&format!("a/{id}"), &payload)).await;
     }
     let filter = |id| format!("a/{id}{}", if id % 7 == 0 { "#" } else { "" });
     (device.send((1..=250).map(|id| subscribe(id, &filter(id))))).await;
