@@ -196,6 +196,12 @@ impl ClientSession {
         self.session.note_retained(places)
     }
 
+    /// True if messages from before the connection are on their way from the inbox.
+    #[must_use]
+    pub fn expects_earlier_messages(&self) -> bool {
+        self.undecided.is_some() || self.session.expects_earlier_messages()
+    }
+
     /// Waits for the next event. Messages that the rules by subject forbid are skipped. If the
     /// client may receive nothing any more, the connection ends and the inbox is kept. Cancel-safe.
     #[crate::boxed]

@@ -29,6 +29,8 @@ use crate::packet::{Ack, Diagnostics, Disconnect, Packet, ReasonCode, Version};
 /// a new connection of the client waits.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 const HANDOVER_MAX: Duration = Duration::from_millis(500);
+/// How long a resumed connection waits for its inbox, whose messages may all be skipped.
+const INBOX_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Upper bound for the messages that one source sends in a turn, also if all are skipped.
 const TURN_MESSAGES_MAX: usize = 1_024;
 
@@ -88,6 +90,11 @@ impl Conversation {
         if let Err(fault) = Box::pin(async { self.subscriptions().restore().await }).await {
             return fault.into();
         }
+        if self.session.expects_earlier_messages()
+            && let Ok(Err(ending)) = Box::pin(timeout(INBOX_WAIT_MAX, self.send_inbox())).await
+        {
+            return ending;
+        }
         let link = self.traffic.client.link.clone();
         let mut stopped = pin!(async {
             tokio::select! {
@@ -108,6 +115,24 @@ impl Conversation {
             if let Err(ending) = self.turn(stopped.as_mut()).await {
                 return ending;
             }
+        }
+    }
+
+    /// Fills the window from the inbox before a SUBSCRIBE is read. Its retained messages may be
+    /// newer, and an old value should not come last.
+    async fn send_inbox(&mut self) -> Result<(), Ending> {
+        loop {
+            let Traffic { socket, client, .. } = &mut self.traffic;
+            poll_fn(|context| {
+                socket.flush(context, &client.link);
+                Poll::Ready(())
+            })
+            .await;
+            if !self.session.expects_earlier_messages() || self.traffic.want() != Want::Messages {
+                return Ok(());
+            }
+            let event = self.session.next_event(Want::Messages).await;
+            self.deliver(Some(event))?;
         }
     }
 

@@ -11,7 +11,9 @@ use millrace_engine::client_sessions::{
 };
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
-use millrace_types::{Address, Offset, Refusal, SessionLimits, ShardId, SubjectSubscription};
+use millrace_types::{
+    Address, Offset, RETAINED_LEVEL, Refusal, SessionLimits, ShardId, SubjectSubscription,
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::behind::{MarkQuestion, OutboxMarks};
@@ -69,8 +71,8 @@ pub(crate) enum SessionReply {
     RoutedEnd(u64),
     /// As `Details`, for a session with limits of its own, from feature level 5 on.
     LimitedDetails(SessionLimits, Box<ClientDetails>),
-    /// As `Feed`, with `retained` of each of its subscriptions, from feature level 6 on.
-    RetainedFeed(FeedAnswer, Vec<RetainedPlaces>),
+    /// As `Feed`, with `retained` and `window_end` of its subscriptions, from feature level 6 on.
+    RetainedFeed(FeedAnswer, Vec<(RetainedPlaces, u64)>),
     /// As `RoutedEnd`, by exchange.
     RoutedEnds(BTreeMap<Address, u64>),
 }
@@ -118,15 +120,19 @@ pub(crate) struct StoredSubscriptions {
     /// Travels in `SessionReply::RetainedFeed`.
     #[serde(skip)]
     pub(crate) retained: RetainedPlaces,
+    /// One past the number of the last message that is ready to be sent, or 0. Travels likewise.
+    #[serde(skip)]
+    pub(crate) window_end: u64,
 }
 
-impl From<FeedAnswer> for SessionReply {
-    fn from(mut answer: FeedAnswer) -> Self {
-        let all = answer.subscriptions.iter_mut();
-        let places = Vec::from_iter(all.map(|(_, it)| std::mem::take(&mut it.retained)));
-        match places.iter().all(Vec::is_empty) {
-            true => Self::Feed(answer),
-            false => Self::RetainedFeed(answer, places),
+impl FeedAnswer {
+    fn into_reply(mut self, has_retained_level: bool) -> SessionReply {
+        let all = self.subscriptions.iter_mut();
+        let all = all.map(|(_, it)| (std::mem::take(&mut it.retained), it.window_end));
+        let all = Vec::from_iter(all);
+        match has_retained_level || all.iter().any(|it| !it.0.is_empty()) {
+            true => SessionReply::RetainedFeed(self, all),
+            false => SessionReply::Feed(self),
         }
     }
 }
@@ -207,7 +213,10 @@ impl ClientSessions {
                 number,
                 changes,
             } => self.take_batch(shard, host, number, changes, body).await?,
-            SessionCall::Poll(poll) => self.answer_poll(shard, poll).await?.into(),
+            SessionCall::Poll(poll) => {
+                let answer = self.answer_poll(shard, poll).await?;
+                answer.into_reply(self.has_level(RETAINED_LEVEL))
+            }
             SessionCall::Routed(number) => {
                 SessionReply::RoutedEnd(self.pumps.await_routed(shard, number).await?)
             }

@@ -268,6 +268,7 @@ impl AnswerDraft {
             own: session.subscriptions().to_vec(),
             shared: session.shared().clone(),
             retained: table.retained_places(session.number()),
+            window_end: session.window_from(0).last().map_or(0, |it| it.number + 1),
         };
         let count = stored.own.len() + stored.shared.len() + stored.retained.len();
         self.bytes += SUBSCRIPTION_BYTES * count;

@@ -145,8 +145,8 @@ async fn send(sessions: &ClientSessions, link: &HomeLink, poll: FeedPoll) -> Pol
     match sessions.call_home(link.shard, call, Bytes::new()).await? {
         SessionReply::Feed(answer) => Ok((answer, sent)),
         SessionReply::RetainedFeed(mut answer, all) => {
-            for ((_, stored), places) in answer.subscriptions.iter_mut().zip(all) {
-                stored.retained = places;
+            for ((_, stored), more) in answer.subscriptions.iter_mut().zip(all) {
+                (stored.retained, stored.window_end) = more;
             }
             Ok((answer, sent))
         }

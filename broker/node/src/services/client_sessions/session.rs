@@ -34,6 +34,8 @@ pub struct ClientSession {
     pub(super) watcher: Watcher,
     pub(super) shared: BTreeMap<String, SubjectSubscription>,
     pub(super) retained: RetainedPlaces,
+    /// The inbox numbers below this one were ready to be sent when the connection began.
+    pub(super) earlier_end: u64,
     pub(super) overlap: Option<Box<Overlap>>,
     granted: Granted,
     /// By packet id: the inbox numbers that were sent and are not acknowledged.
@@ -75,6 +77,7 @@ impl ClientSession {
             exchange: connect.exchange,
             shared: BTreeMap::new(),
             retained: Vec::new(),
+            earlier_end: 0,
             overlap: None,
             granted,
             open: BTreeMap::new(),
@@ -111,6 +114,12 @@ impl ClientSession {
     #[must_use]
     pub const fn expiry(&self) -> Duration {
         self.granted.expiry
+    }
+
+    /// True if messages from before the connection are on their way from the inbox.
+    #[must_use]
+    pub fn expects_earlier_messages(&self) -> bool {
+        self.hold.is_none() && self.attachment.mailbox.taken_end() < self.earlier_end
     }
 
     /// Waits for the next event. A stored message that it returns counts as sent. Cancel-safe.

@@ -163,6 +163,7 @@ impl ClientSession {
     /// Takes over the subscriptions of a session that is resumed.
     pub(super) async fn restore(&mut self, stored: StoredSubscriptions) -> Result<(), Refusal> {
         (self.shared, self.retained) = (stored.shared, stored.retained);
+        self.earlier_end = stored.window_end;
         // A recovery can bring back a session whose shard has been removed from the exchange.
         if stored.own.iter().any(|it| Path::of(it) == Path::Inbox) {
             let (live, home) = (&self.attachment.sessions.live, self.attachment.link.shard);

@@ -164,6 +164,35 @@ async fn live_messages_wait_behind_the_retained_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_returns_and_subscribes_gets_its_inbox_before_a_newer_retained_message() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, clean("device")).await;
+    device.subscribe("state", AtMostOnce).await;
+    let mut reader = Device::connect(address, lasting("reader")).await;
+    reader.subscribe("state", AtLeastOnce).await;
+    reader.subscribe("marker", AtMostOnce).await;
+    for _ in 0..10 {
+        // A live message shows that no retained ones are left for the next connection.
+        reader.publish(message_at("marker", "", AtMostOnce)).await;
+        assert_eq!(reader.receive().await.topic, "marker");
+        reader.leave(ReasonCode::Success).await;
+        let mut writer = Device::connect(address, clean("writer")).await;
+        for (payload, qos) in [("offline", AtLeastOnce), ("online", AtMostOnce)] {
+            let state = retained("state", payload);
+            writer.publish(Publish { qos, ..state }).await;
+            assert_eq!(device.receive().await.payload, payload);
+        }
+
+        reader = Device::connect(address, lasting("reader")).await;
+        reader.send([subscribe(1, "state")]).await;
+
+        assert_eq!(reader.receive().await.payload, "offline");
+        assert!(matches!(reader.next().await, Some(Packet::SubAck(_))));
+        assert_eq!(reader.receive().await.payload, "online");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_session_gets_the_retained_messages_that_it_has_not_acknowledged() {
     let (_node, address) = node().await;
     let mut writer = Device::connect(address, clean("writer")).await;
