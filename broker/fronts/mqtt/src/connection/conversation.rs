@@ -29,7 +29,7 @@ use crate::packet::{Ack, Diagnostics, Disconnect, Packet, ReasonCode, Version};
 /// a new connection of the client waits.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 const HANDOVER_MAX: Duration = Duration::from_millis(500);
-/// How long a resumed connection waits for its inbox, whose messages may all be skipped.
+/// How long the inbox goes first. Its messages may all be skipped, or its client may not read.
 const INBOX_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Upper bound for the messages that one source sends in a turn, also if all are skipped.
 const TURN_MESSAGES_MAX: usize = 1_024;
@@ -121,19 +121,20 @@ impl Conversation {
     /// Fills the window from the inbox before a SUBSCRIBE is read. Its retained messages may be
     /// newer, and an old value should not come last.
     async fn send_inbox(&mut self) -> Result<(), Ending> {
-        loop {
+        while self.session.expects_earlier_messages() && self.traffic.deliveries.has_room() {
             let Traffic { socket, client, .. } = &mut self.traffic;
             poll_fn(|context| {
                 socket.flush(context, &client.link);
-                Poll::Ready(())
+                match socket.has_room() {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
+                }
             })
             .await;
-            if !self.session.expects_earlier_messages() || self.traffic.want() != Want::Messages {
-                return Ok(());
-            }
             let event = self.session.next_event(Want::Messages).await;
             self.deliver(Some(event))?;
         }
+        Ok(())
     }
 
     /// Waits until there is work, and does it.

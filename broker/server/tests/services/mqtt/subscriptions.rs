@@ -170,11 +170,8 @@ async fn a_client_that_returns_and_subscribes_gets_its_inbox_before_a_newer_reta
     device.subscribe("state", AtMostOnce).await;
     let mut reader = Device::connect(address, lasting("reader")).await;
     reader.subscribe("state", AtLeastOnce).await;
-    reader.subscribe("marker", AtMostOnce).await;
+    // The first round also resumes a subscription whose retained messages are not sent yet.
     for _ in 0..10 {
-        // A live message shows that no retained ones are left for the next connection.
-        reader.publish(message_at("marker", "", AtMostOnce)).await;
-        assert_eq!(reader.receive().await.topic, "marker");
         reader.leave(ReasonCode::Success).await;
         let mut writer = Device::connect(address, clean("writer")).await;
         for (payload, qos) in [("offline", AtLeastOnce), ("online", AtMostOnce)] {
@@ -187,8 +184,11 @@ async fn a_client_that_returns_and_subscribes_gets_its_inbox_before_a_newer_reta
         reader.send([subscribe(1, "state")]).await;
 
         assert_eq!(reader.receive().await.payload, "offline");
-        assert!(matches!(reader.next().await, Some(Packet::SubAck(_))));
-        assert_eq!(reader.receive().await.payload, "online");
+        let next = match reader.next().await {
+            Some(Packet::Publish(resumed)) => resumed,
+            _suback => reader.receive().await,
+        };
+        assert_eq!(next.payload, "online");
     }
 }
 
