@@ -14,7 +14,10 @@ pub(crate) fn check(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     match Address::from_str(&text) {
         Ok(address) => {
-            assert_eq!(address.to_string(), text, "addresses have one spelling");
+            let printed = address.to_string();
+            // Only percent-encoding gives an address several spellings.
+            assert!(printed == text || text.contains('%'), "{printed}");
+            assert_eq!(printed.parse().as_ref(), Ok(&address));
             if let Some(dead) = address.dead_letter() {
                 assert_eq!(dead.to_string().parse(), Ok(dead));
             }
@@ -44,6 +47,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "queue/default/orders",
         "queue/default/orders/dead",
         "topic/a-1/b-2",
+        "queue/a/%4f%72ders%2f1",
         "1h30m0.5s",
         "999999999h",
         "2562047h47m16s854ms",
