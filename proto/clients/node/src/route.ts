@@ -70,8 +70,8 @@ export function recipient(node: string, cluster: string): string {
 
 /** Creates the connection to a server. The first call opens it. */
 export function connect(host: string, tls: Tls | undefined, proxy: ForwardProxy): grpc.Client {
-  const credentials = tls?.credentials ?? grpc.credentials.createInsecure();
-  const options = { ...OPTIONS, ...proxy.options(host) };
+  const [credentials, secure] = tls?.settings(host) ?? [grpc.credentials.createInsecure(), {}];
+  const options = { ...OPTIONS, ...secure, ...proxy.options(host) };
   return new grpc.Client(`dns:${proxy.firstHop(host)}`, credentials, options);
 }
 

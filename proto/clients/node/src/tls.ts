@@ -1,6 +1,8 @@
 /** The certificates of a client. Files are read again, because they are renewed while it runs. */
 
 import { readFileSync } from "node:fs";
+import { isIP } from "node:net";
+import { checkServerIdentity } from "node:tls";
 
 import * as grpc from "@grpc/grpc-js";
 
@@ -18,6 +20,12 @@ export interface TlsOptions {
 /** Time for which the files are not read again. */
 const KEPT_MS = 1_000;
 
+/**
+ * The server name for a handshake with an IP address. gRPC always sends a name, and Node refuses
+ * an address in its place.
+ */
+const NO_NAME = "ip-address.invalid";
+
 type Contents = [authorities: Buffer | null, key: Buffer | null, certificate: Buffer | null];
 
 export class Tls {
@@ -33,8 +41,16 @@ export class Tls {
     this.#credentials = options.tlsIdentity && grpc.credentials.createSsl(...this.#contents);
   }
 
-  get credentials(): grpc.ChannelCredentials {
-    return (this.#credentials ??= grpc.credentials.createSsl(...this.#contents));
+  /** The credentials and options of a connection to `HOST:PORT`. */
+  settings(host: string): [grpc.ChannelCredentials, grpc.ChannelOptions] {
+    const address = host.replace(/^\[|\]?:\d+$/g, "");
+    if (isIP(address) === 0) {
+      return [(this.#credentials ??= grpc.credentials.createSsl(...this.#contents)), {}];
+    }
+    const credentials = grpc.credentials.createSsl(...this.#contents, {
+      checkServerIdentity: (_, certificate) => checkServerIdentity(address, certificate),
+    });
+    return [credentials, { "grpc.ssl_target_name_override": NO_NAME }];
   }
 
   /** Reads the files again. Returns true if they have changed, so that connections are outdated. */
