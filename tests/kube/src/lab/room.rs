@@ -22,6 +22,9 @@ pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// Time limit for preparations, and until all objects have settled. It is longer than [`MINUTE`],
 /// because many rooms share two processors.
 const REST_LIMIT: Duration = Duration::from_secs(150);
+/// Pause between two looks at the resources of a room. With a shorter one, the looks of all rooms
+/// take more of the API server's time than any request of their operators.
+const REST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The kinds of Millrace's resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,7 +220,7 @@ impl<'a> Room<'a> {
                 let said = self.operator.said();
                 return Err(error.context(format!("not as declared after {REST_LIMIT:?}; {said}")));
             }
-            std::thread::sleep(Duration::from_millis(250)); // polls
+            std::thread::sleep(REST_PAUSE); // polls
         }
     }
 
