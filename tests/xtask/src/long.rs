@@ -207,7 +207,7 @@ impl Area {
                 _ = report.run("everyday", &[], || nextest::run(house, Group::Everyday))
             }
             Self::Backup => _ = report.run("backup", &[], || nextest::run(house, Group::Backup)),
-            Self::Link => _ = report.run("link", &[], || nextest::run(house, Group::Link)),
+            Self::Link => link(house, report),
             Self::Estate => _ = report.run("estate", &[], || estate(house)),
             Self::Scale => _ = report.run("scale", &[], || nextest::run(house, Group::Scale)),
             Self::Packages => package::test(house, report),
@@ -268,6 +268,12 @@ fn all_clients(house: &House, report: &Report) {
 fn known_bugs(house: &House, report: &Report) {
     let bugs = sim::Options::of_known_bugs();
     report.run("known bugs", &[], || sim::run(house, &bugs));
+}
+
+fn link(house: &House, report: &Report) {
+    let in_process = || nextest::run(house, Group::LinksInProcess);
+    report.run("link in process", &[], in_process);
+    report.run("link", &[], || nextest::run(house, Group::Link));
 }
 
 fn estate(house: &House) -> Result<Tally> {

@@ -63,7 +63,9 @@ pub(crate) enum Group {
     Processes,
     /// Slow tests in process that can try fewer cases.
     Properties,
-    /// Slow tests in process that have a fixed size.
+    /// Slow tests in process of links between clusters.
+    LinksInProcess,
+    /// Other slow tests in process that have a fixed size.
     Exhaustive,
     /// All other tests.
     Crates,
@@ -125,6 +127,7 @@ const GROUPS: &[(Group, &str)] = &[
         "kind(test) & package(/^millrace(-cluster-tests)?$/)",
     ),
     (Group::Properties, slow::PROPERTIES),
+    (Group::LinksInProcess, slow::LINKS),
     (Group::Exhaustive, slow::EXHAUSTIVE),
     (Group::Crates, "all()"),
 ];
@@ -205,7 +208,11 @@ impl Group {
     fn is_in_process(self) -> bool {
         matches!(
             self,
-            Self::Simulator | Self::Properties | Self::Exhaustive | Self::Crates
+            Self::Simulator
+                | Self::Properties
+                | Self::LinksInProcess
+                | Self::Exhaustive
+                | Self::Crates
         )
     }
 

@@ -1,6 +1,6 @@
 //! The tests in process that take the processor for seconds in an unoptimised build, as filters of
-//! nextest. The long area `properties` runs all of them in full. A test that is renamed drops out
-//! of these lists, and runs in full for every change.
+//! nextest. The long areas `link` and `properties` run them in full. A test that is renamed drops
+//! out of these lists, and runs in full for every change.
 
 use std::process::Command;
 
@@ -25,12 +25,21 @@ pub(crate) const PROPERTIES: &str = "\
         test(::a_crash_anywhere_loses_nothing_and_brings_nothing_back) \
         | test(::what_is_acknowledged_comes_back_and_nothing_is_invented))";
 
+/// Tests that run two linked clusters, most of them for minutes of simulated time.
+pub(crate) const LINKS: &str = "\
+    package(millrace-node) & ( \
+        test(/cluster::links::(a_promotion_can|garbled|recreated|rounds_go_on)/) \
+        | test(/cluster::links::(deleted|diverged|exchanges|full|members|promotions)::/) \
+        | test(/cluster::links::(replication|retention|rolled_back|state|workers)::/)) \
+    | package(millrace-server) & test(/^kafka::handover::/)";
+
 /// Tests of a fixed size: they fill something to its limit, try every byte, operation or pair of
-/// settings, or run two clusters for minutes of simulated time.
+/// settings, or wait out a long time without a leader.
 pub(crate) const EXHAUSTIVE: &str = "\
     package(millrace-crds) & test(::the_time_of_a_check_grows_no_faster_) \
     | package(millrace-engine) & ( \
         test(/^reference::(copies|dead_letters|redriven_messages)_follow_the_rules/) \
+        | test(::each_message_is_stored_once_whatever_is_lost) \
         | test(::ids_beyond_their_limit_are_refused_) \
         | test(::a_million_ids_an_hour_) \
         | test(::a_full_namespace_takes_nothing_new_) \
@@ -43,8 +52,8 @@ pub(crate) const EXHAUSTIVE: &str = "\
         test(::a_receiver_that_crashes_anywhere_) \
         | test(::a_single_node_shows_everything_or_names_what_is_missing_) \
         | test(::the_replay_may_begin_with_a_checkpoint_after_any_entry) \
-        | test(/cluster::links::(a_promotion_can|garbled|recreated|rounds_go_on)/) \
-        | test(/cluster::links::(deleted|diverged|exchanges|full|members|replication|state)::/) \
+        | test(/cluster::client_sessions::leaderless::/) \
+        | test(::a_connection_gets_each_message_once_and_in_order_while_its_shard_) \
         | test(::wills_of_a_killed_node_leave_in_batches_) \
         | test(::a_shard_is_not_needed_after_its_last_lasting_session_) \
         | test(::letters_for_a_stored_topic_that_is_away_) \
@@ -60,6 +69,7 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::nothing_of_a_cluster_can_take_the_place_)) \
     | package(millrace-server) & ( \
         test(::one_cluster_comes_to_be_whoever_dies_) \
+        | test(/^leader_wait::/) \
         | test(::at_level_5_letters_that_cannot_leave_) \
         | test(::pages_have_room_in_an_answer_) \
         | test(::thousands_of_declarations_) \
