@@ -14,9 +14,10 @@ fn main() -> replay::Result<()> {
     let ignores_checkpoints = std::env::args_os().any(|it| it == "--without-checkpoints");
     for mut log in replay::read(Path::new(&path))? {
         log.checkpoint.take_if(|_| ignores_checkpoints);
-        for line in log.checksums(|_| Ok(()))? {
-            println!("{line}");
-        }
+        log.replay(|entry, state| {
+            println!("{}", log.line(entry, state));
+            Ok(())
+        })?;
     }
     Ok(())
 }

@@ -63,22 +63,28 @@ impl Log {
         records.filter(|record| record.kind.is_entry() && record.index > self.covered())
     }
 
-    /// A line `SHARD INDEX CHECKSUM` for the state at the checkpoint, and one after each entry.
-    /// `between` gets the state before each entry.
-    pub(crate) fn checksums(&self, between: fn(&mut State) -> Result<()>) -> Result<Vec<String>> {
+    /// Gives `each` the state at the checkpoint, and then each entry with the state after it.
+    pub(crate) fn replay(
+        &self,
+        mut each: impl FnMut(Option<&JournalRecord>, &mut State) -> Result<()>,
+    ) -> Result<()> {
         let mut state = match (&self.checkpoint, self.shard) {
             (Some(checkpoint), shard) => State::restore(shard, &checkpoint.snapshot)?,
             (None, ShardId::METADATA) => State::Metadata(Box::default()),
             (None, shard) => State::Data(Box::new(Shard::new(shard))),
         };
-        let line = |index, state: &State| format!("{} {index} {:016x}", self.shard, state.sum());
-        let mut lines = vec![line(self.covered(), &state)];
+        each(None, &mut state)?;
         for record in self.entries() {
-            between(&mut state)?;
             state.apply(record)?;
-            lines.push(line(record.index, &state));
+            each(Some(record), &mut state)?;
         }
-        Ok(lines)
+        Ok(())
+    }
+
+    /// The line `SHARD INDEX CHECKSUM` for a step of [`Self::replay`].
+    pub(crate) fn line(&self, entry: Option<&JournalRecord>, state: &State) -> String {
+        let index = entry.map_or(self.covered(), |entry| entry.index);
+        format!("{} {index} {:016x}", self.shard, state.sum())
     }
 
     fn covered(&self) -> LogIndex {

@@ -136,23 +136,28 @@ fn level_of(version: &str) -> u32 {
     level.trim().parse().unwrap()
 }
 
-/// Replays all recordings, and names the first entry after which a state is not the released one.
-fn assert_released_checksums(between: fn(&mut State) -> replay::Result<()>) {
+/// Replays all recordings, and compares a state with the released one after `every` entries and at
+/// the end of each log. `between` gets the state after each entry.
+fn assert_released_checksums(every: usize, between: fn(&mut State) -> replay::Result<()>) {
     for recording in Recording::all() {
         let released = recording.checksums();
         let mut released = released.iter().map(String::as_str);
         for log in recording.logs() {
-            let lines = log.checksums(between);
-            let lines = lines.unwrap_or_else(|error| panic!("{recording:?}: {error}"));
-            let entries = [None].into_iter().chain(log.entries().map(Some));
-            for (line, entry) in lines.iter().zip(entries) {
-                assert_eq!(
-                    Some(line.as_str()),
-                    released.next(),
-                    "{recording:?}: shard, index and checksum differ after {}",
-                    entry.map_or_else(|| "the start".to_owned(), features::shown)
-                );
-            }
+            let mut left = log.entries().count();
+            let replayed = log.replay(|entry, state| {
+                let line = released.next();
+                left -= usize::from(entry.is_some());
+                if entry.is_none() || left.is_multiple_of(every) {
+                    assert_eq!(
+                        Some(log.line(entry, state).as_str()),
+                        line,
+                        "{recording:?}: shard, index and checksum differ after {}",
+                        entry.map_or_else(|| "the start".to_owned(), features::shown)
+                    );
+                }
+                between(state)
+            });
+            replayed.unwrap_or_else(|error| panic!("{recording:?}: {error}"));
         }
         assert_eq!(released.next(), None, "{recording:?}: entries are missing");
     }
@@ -161,16 +166,19 @@ fn assert_released_checksums(between: fn(&mut State) -> replay::Result<()>) {
 /// A checksum covers the whole snapshot. A new numbered field leaves it alone while the field has
 /// its default, and only entries of the field's own level may change that: the released version
 /// could not read the snapshot otherwise. So these checksums hold for every later version.
+///
+/// A checksum costs far more than an entry. The next test, a long one, compares after each entry,
+/// and so names the first that leads to another state.
 #[test]
-fn every_entry_leads_to_the_state_that_the_released_version_had() {
-    assert_released_checksums(|_| Ok(()));
+fn the_entries_lead_to_the_states_that_the_released_version_had() {
+    assert_released_checksums(16, |_| Ok(()));
 }
 
 /// Equal checksums mean equal snapshots, so each of these is a checkpoint that the released version
 /// could have written.
 #[test]
 fn the_replay_may_begin_with_a_checkpoint_after_any_entry() {
-    assert_released_checksums(|state| {
+    assert_released_checksums(1, |state| {
         match state {
             State::Metadata(catalogue) => **catalogue = Catalogue::restore(&catalogue.snapshot())?,
             State::Data(shard) => **shard = Shard::restore(&shard.freeze().encode())?,
