@@ -308,6 +308,7 @@ fn simulation(house: &House, report: &Report) {
 }
 
 fn faults(house: &House, report: &Report) {
+    report.run("single faults", &[], || nextest::run(house, Group::Faults));
     let one = processes::Options::of_one_node(50);
     report.run("one node", &[], || processes::run(house, &one));
     for faults in FAULTS {

@@ -59,6 +59,8 @@ pub(crate) enum Group {
     ClientSuites,
     /// The client libraries' conformance, and their packages.
     Clients,
+    /// Slow tests of faults in broker processes.
+    Faults,
     /// Other tests that start broker processes.
     Processes,
     /// Slow tests in process that can try fewer cases.
@@ -122,6 +124,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::MqttClients,
         "binary(suite) & test(/^mqtt_clients::|^fronts::mqtt::a_(lasting_session|quota|rolling)_/)",
     ),
+    (Group::Faults, slow::FAULTS),
     (
         Group::Processes,
         "kind(test) & package(/^millrace(-cluster-tests)?$/)",

@@ -1,6 +1,6 @@
-//! The tests in process that take the processor for seconds in an unoptimised build, as filters of
-//! nextest. The long areas `link` and `properties` run them in full. A test that is renamed drops
-//! out of these lists, and runs in full for every change.
+//! Tests that take many seconds in an unoptimised build, as filters of nextest. The long areas
+//! `faults`, `link` and `properties` run them in full. A test that is renamed drops out of these
+//! lists, and runs in full for every change.
 
 use std::process::Command;
 
@@ -25,6 +25,20 @@ pub(crate) const PROPERTIES: &str = "\
         test(::a_crash_anywhere_loses_nothing_and_brings_nothing_back) \
         | test(::what_is_acknowledged_comes_back_and_nothing_is_invented))";
 
+/// Faults of real processes. For every change, another client or a similar case meets each fault.
+pub(crate) const FAULTS: &str = "\
+    binary(suite) & ( \
+        test(/^fronts::(amqp1|kafka|mqtt|sqs)::a_killed_leader_loses_nothing$/) \
+        | test(/^backup::clients::.*_of_one_broker$/) \
+        | test(/^crash::acknowledged_messages_survive_kills_/) \
+        | test(/^frozen_broker::a_thawed_broker_(hides|streams)_no_message_/) \
+        | test(/^full_disk::a_full_disk_refuses_publishes_/) \
+        | test(/^group_readers::members_handle_each_message_once_and_a_rolling_/) \
+        | test(/^link::a_link_goes_on_without_the_broker_that_it_names$/) \
+        | test(/^lost_shards::a_broker_that_wakes_up_/) \
+        | test(/^quorum::(without_a_majority|a_leader_that_is_cut_off|a_followers_full_disk)_/) \
+        | test(/^replicated::killed_leaders_/))";
+
 /// Tests that run two linked clusters, most of them for minutes of simulated time.
 pub(crate) const LINKS: &str = "\
     package(millrace-node) & ( \
@@ -47,12 +61,17 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::a_shard_full_of_ids_) \
         | test(::ten_million_open_records_) \
         | test(::objects_of_a_cluster_are_limited_) \
+        | test(::undecided_batches_are_bounded_) \
         | test(::ten_thousand_bindings_are_made_one_by_one_)) \
     | package(millrace-node) & ( \
         test(::a_receiver_that_crashes_anywhere_) \
         | test(::a_single_node_shows_everything_or_names_what_is_missing_) \
         | test(::the_replay_may_begin_with_a_checkpoint_after_any_entry) \
+        | test(/recorded::serving::(a_journal_alone|checkpoints_and_the_journal)_/) \
         | test(/cluster::client_sessions::leaderless::/) \
+        | test(::messages_of_other_protocols_wait_for_disk_space_) \
+        | test(::routed_dead_letters_arrive_once_and_in_order_whenever_) \
+        | test(::what_no_transfer_continues_from_is_removed_) \
         | test(::a_connection_gets_each_message_once_and_in_order_while_its_shard_) \
         | test(::wills_of_a_killed_node_leave_in_batches_) \
         | test(::a_shard_is_not_needed_after_its_last_lasting_session_) \
@@ -69,7 +88,11 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::nothing_of_a_cluster_can_take_the_place_)) \
     | package(millrace-server) & ( \
         test(::one_cluster_comes_to_be_whoever_dies_) \
-        | test(/^leader_wait::/) \
+        | test(/^leader_wait::|^entrances::without_a_leader$/) \
+        | test(::a_claim_waits_for_the_verdict_on_an_owner_) \
+        | test(::the_queues_of_a_node_that_stays_away_) \
+        | test(::a_transaction_is_sent_after_the_topics_of_its_group_) \
+        | test(::copies_from_another_namespace_wait_at_the_quota_) \
         | test(::at_level_5_letters_that_cannot_leave_) \
         | test(::pages_have_room_in_an_answer_) \
         | test(::thousands_of_declarations_) \
