@@ -1,15 +1,15 @@
 //! Decides the next step by which a shard's leader brings the members to their target. Pure.
 //!
-//! Promises: a member is removed only if the catalogue has listed it as a member and the target
-//! does not name it any more, so an outdated view of the target does no harm. A learner votes only
-//! after it has caught up. A voter that is replaced leaves no earlier than its successor votes. No
-//! change leaves a majority of the voters out of reach. A leader that has to leave, or must not
-//! lead, hands over first. If every step succeeds and no member fails, the members reach the target
-//! and there are no more steps.
+//! Promises: a member is removed only if the catalogue has known it and the target does not name it
+//! any more, so an outdated view of the target does no harm. A learner votes only after it has
+//! caught up. A voter that is replaced leaves no earlier than its successor votes, unless its node
+//! is forgotten or has to take the successor. No change leaves a majority of the voters out of
+//! reach. A leader that has to leave, or must not lead, hands over first. If every step succeeds
+//! and no member fails, the members reach the target and there are no more steps.
 
-use millrace_engine::catalogue::{Assigned, Replicas, Role};
+use millrace_engine::catalogue::{Assigned, Replicas, Role, Roster};
 use millrace_replica::{Change, Member, Progress, Seat};
-use millrace_types::{LogIndex, NodeId, ReplicaId};
+use millrace_types::{LogIndex, NodeId, ReplicaId, ShardId};
 
 /// Entries that a learner may lack when it becomes a voter: the load of a fraction of a second, so
 /// that the next commit does not wait for it.
@@ -22,6 +22,10 @@ const VOTERS_FEW: usize = 3;
 /// What the leader knows about its shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scene<'a> {
+    /// The shard that it leads.
+    pub(crate) shard: ShardId,
+    /// The roster, as far as the leader's node has received it.
+    pub(crate) roster: &'a Roster,
     /// The leader's own replica.
     pub(crate) own: ReplicaId,
     /// All members, as of the applied entries. No change of members is half done.
@@ -81,23 +85,33 @@ impl Scene<'_> {
         self.most_advanced(&fit)
     }
 
-    /// Removes an outdated replica from a node, so that the node can get a new one.
+    /// Removes a member that holds up other steps, without waiting for its successor.
     fn make_way(&self) -> SteeringStep {
-        for wanted in self.missing() {
-            let there = self.members.iter().find(|m| m.node == wanted.node);
-            let Some(there) = there.filter(|m| self.is_dispensable(m.replica)) else {
-                continue;
-            };
-            let replica = there.replica;
-            if replica == self.own {
-                return self.hand_over();
-            }
+        for member in self.members.iter().filter(|m| self.is_in_the_way(m)) {
+            let replica = member.replica;
             let change = vec![Change::Remove { replica }];
-            if role(there.seat) == Some(Role::Learner) || self.keeps_majority(&change) {
-                return SteeringStep::Change(change);
+            let step = if replica == self.own {
+                self.hand_over()
+            } else if member.seat == Seat::Learner || self.keeps_majority(&change) {
+                SteeringStep::Change(change)
+            } else {
+                SteeringStep::Rest
+            };
+            if step != SteeringStep::Rest {
+                return step;
             }
         }
         SteeringStep::Rest
+    }
+
+    /// Whether a member's node has to get a new replica, or was forgotten before the member was
+    /// reported. The catalogue refuses every report that names a forgotten node.
+    fn is_in_the_way(&self, member: &Member) -> bool {
+        if self.roster.node(member.node).is_none() {
+            // Otherwise the node is newer than this roster.
+            return self.roster.is_gone(self.shard, member.replica);
+        }
+        self.is_dispensable(member.replica) && self.missing().any(|it| it.node == member.node)
     }
 
     /// Adds a missing replica as a learner.

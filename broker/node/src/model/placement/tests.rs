@@ -13,7 +13,7 @@ use millrace_engine::catalogue::{
 };
 use millrace_engine::{Catalogue, CatalogueCommand, CatalogueEntry};
 use millrace_replica::{Change, Flow, Member, Progress, Seat};
-use millrace_types::{LogIndex, NodeId, ReplicaId, ShardId, Stamp};
+use millrace_types::{ErrorCode, LogIndex, NodeId, ReplicaId, ShardId, Stamp};
 
 use super::plan::{plan, plan_keeping_leaders};
 use super::steer::{Scene, SteeringStep, role};
@@ -30,6 +30,8 @@ struct World {
     down: BTreeSet<NodeId>,
     /// True while the cluster has load, so that the planner does not spread leaders.
     keeps_leaders: bool,
+    /// True while the leaders' reports do not reach the catalogue.
+    loses_reports: bool,
     index: u64,
 }
 
@@ -40,6 +42,8 @@ struct Group {
     leader: ReplicaId,
     /// Replicas that were added in this round and have not caught up.
     young: BTreeSet<ReplicaId>,
+    /// Replicas that were removed, and so cannot be added again.
+    retired: BTreeSet<ReplicaId>,
     index: u64,
 }
 
@@ -65,6 +69,7 @@ impl World {
             shards: BTreeMap::new(),
             down: BTreeSet::new(),
             keeps_leaders: false,
+            loses_reports: false,
             index: 0,
         };
         let members = |shard: u32| vec![(ReplicaId::new(1 << 40 | u64::from(shard)), node(1))];
@@ -96,6 +101,7 @@ impl World {
                 leader: members[0].replica,
                 members,
                 young: BTreeSet::new(),
+                retired: BTreeSet::new(),
                 index: 1,
             };
             self.shards.insert(shard, group);
@@ -145,11 +151,13 @@ impl World {
         };
         let applied = self.catalogue.apply(LogIndex::new(self.index), &entry);
         if let Err(refusal) = &applied.outcome {
-            let by_us = matches!(
-                command,
-                RosterCommand::Place { .. } | RosterCommand::ReportMembers { .. }
-            );
-            assert!(!by_us, "{refusal}: {command:?}");
+            let is_mistake = match command {
+                RosterCommand::Place { .. } => true,
+                // A member's node can be forgotten before the report arrives.
+                RosterCommand::ReportMembers { .. } => refusal.code != ErrorCode::NoSuchNode,
+                _ => false,
+            };
+            assert!(!is_mistake, "{refusal}: {command:?}");
         }
         applied.changed
     }
@@ -232,11 +240,19 @@ impl World {
                 members: group.report(),
             };
             self.shards.insert(shard, group);
-            if led {
+            if led && !self.loses_reports {
                 rested &= !self.apply(report);
             }
         }
         rested
+    }
+
+    /// Runs a number of rounds.
+    fn pass(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            self.plan();
+            self.steer();
+        }
     }
 
     /// Runs rounds until there is nothing left to do.
@@ -332,6 +348,8 @@ impl Group {
         };
         let progress: Vec<Progress> = self.members.iter().map(progress).collect();
         let scene = Scene {
+            shard,
+            roster,
             own: self.leader,
             members: &self.members,
             replicas: roster.shard(shard).unwrap(),
@@ -339,7 +357,9 @@ impl Group {
             last: LogIndex::new(9_000),
         };
         let may_lead = |node: NodeId| roster.node(node).is_some_and(KnownNode::may_lead);
+        let is_retired = |change: &Change| self.retired.contains(&change.replica());
         match scene.next_change() {
+            SteeringStep::Change(changes) if changes.iter().any(is_retired) => return grown,
             SteeringStep::Change(changes) => self.change(&changes, &progress),
             SteeringStep::HandOver(to) => self.lead(to),
             SteeringStep::Rest => match scene.heir(may_lead) {
@@ -376,6 +396,7 @@ impl Group {
                 Change::Remove { .. } => {
                     assert_ne!(replica, self.leader, "a leader hands over first");
                     self.members.retain(|m| m.replica != replica);
+                    self.retired.insert(replica);
                 }
             }
         }

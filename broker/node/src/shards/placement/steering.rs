@@ -72,6 +72,8 @@ impl Steering {
         let members: Vec<Member> = log.members().iter().collect();
         let progress = log.progress();
         let scene = Scene {
+            shard: log.shard(),
+            roster: &roster,
             own: log.id(),
             members: &members,
             replicas,

@@ -1,5 +1,5 @@
 //! Checks that planning ends with all replicas where they belong, whichever nodes fail, join or
-//! lose their disks.
+//! lose their disks, and however late the leaders' reports arrive.
 
 use super::*;
 use proptest::prelude::*;
@@ -13,6 +13,8 @@ enum Event {
     Wipe(u64),
     Cordon(u64),
     Uncordon(u64),
+    /// A node is stopped for good if the catalogue agrees to forget it.
+    Forget(u64),
     Drain(u64),
     Undrain(u64),
     Lose(u64, u32),
@@ -21,6 +23,8 @@ enum Event {
     Ask(u32),
     /// This many rounds pass.
     Rounds(usize),
+    /// From now on, the leaders' reports are lost, or arrive again.
+    LoseReports(bool),
 }
 
 fn any_event() -> impl Strategy<Value = Event> {
@@ -30,12 +34,14 @@ fn any_event() -> impl Strategy<Value = Event> {
         2 => n.clone().prop_map(Event::Wipe),
         2 => n.clone().prop_map(Event::Cordon),
         1 => n.clone().prop_map(Event::Uncordon),
+        1 => n.clone().prop_map(Event::Forget),
         1 => n.clone().prop_map(Event::Drain),
         1 => n.clone().prop_map(Event::Undrain),
         1 => (1_u32..6).prop_map(Event::Ask),
         2 => (n, 0_u32..9).prop_map(|(n, shard)| Event::Lose(n, shard)),
         1 => (1_u32..6).prop_map(Event::Replication),
         4 => (0_usize..30).prop_map(Event::Rounds),
+        2 => any::<bool>().prop_map(Event::LoseReports),
     ]
 }
 
@@ -71,19 +77,20 @@ impl World {
             Event::Lose(n, shard) if self.may_lose(n) => self.lose(n, ShardId::new(shard)),
             Event::Cordon(n) => drop(self.apply(RosterCommand::CordonNode { node: node(n) })),
             Event::Uncordon(n) => drop(self.apply(RosterCommand::UncordonNode { node: node(n) })),
+            Event::Forget(n) if self.may_lose(n) => {
+                if self.apply(RosterCommand::ForgetNode { node: node(n) }) {
+                    self.down.insert(node(n));
+                }
+            }
             Event::Drain(n) => drop(self.apply(RosterCommand::DrainNode { node: node(n) })),
             Event::Undrain(n) => drop(self.apply(RosterCommand::UndrainNode { node: node(n) })),
             Event::Replication(replication) => {
                 self.apply(RosterCommand::SetReplication { replication });
             }
             Event::Ask(replication) => self.ask(replication),
-            Event::Rounds(rounds) => {
-                for _ in 0..rounds {
-                    self.plan();
-                    self.steer();
-                }
-            }
-            Event::Register(..) | Event::Wipe(..) | Event::Lose(..) => {}
+            Event::Rounds(rounds) => self.pass(rounds),
+            Event::LoseReports(are_lost) => self.loses_reports = are_lost,
+            Event::Register(..) | Event::Wipe(..) | Event::Lose(..) | Event::Forget(..) => {}
         }
     }
 
@@ -140,6 +147,26 @@ impl World {
     }
 }
 
+#[test]
+fn a_node_that_is_forgotten_before_its_replicas_are_reported_holds_up_no_shard() {
+    use Event::{Cordon, Forget, LoseReports, Register, Rounds, Wipe};
+    let ends = [vec![Wipe(4)], vec![Cordon(4), Rounds(2), Forget(4)]];
+    // After one round the replicas on node 4 are learners. Later they vote in the place of others.
+    for (end, rounds) in ends.iter().flat_map(|end| [(end, 1), (end, 5)]) {
+        let mut world = World::of(5, 3, |_| "zone-0".into());
+        let joining = [LoseReports(true), Register(4, 0), Rounds(rounds)];
+        for event in joining.iter().chain(end).chain(&[Rounds(2)]) {
+            world.happen(event);
+        }
+        assert_eq!(world.roster().node(node(4)), None, "{end:?}, {rounds}");
+
+        world.loses_reports = false;
+        world.settle();
+
+        world.check_rest();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
@@ -153,6 +180,7 @@ proptest! {
         for event in &events {
             world.happen(event);
         }
+        world.loses_reports = false;
         world.settle();
         world.check_rest();
         prop_assert!(plan(world.roster()).is_empty());

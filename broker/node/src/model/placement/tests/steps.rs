@@ -93,6 +93,8 @@ impl Table {
         let members = self.members.iter();
         let progress: Vec<Progress> = members.map(|member| self.progress(member)).collect();
         what(&Scene {
+            shard: SHARD,
+            roster: self.world.roster(),
             own: self.on(leader),
             members: &self.members,
             replicas: self.replicas(),
