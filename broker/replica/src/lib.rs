@@ -54,5 +54,5 @@ pub use output::{
     Flow, HardState, Load, Progress, Read, ReadToken, Ready, ReadyNumber, Role, Status, Write,
 };
 pub use recovered::{Passed, Point, Recovered};
-pub use replica::Replica;
+pub use replica::{Replica, TERMS_SKIPPED};
 pub use shard_message::{Body, CHUNK_BYTES_MAX, Next, ShardMessage, SnapshotAck, SnapshotChunk};

@@ -29,6 +29,8 @@ use super::receipts::Receipts;
 use super::recovered::{Point, Recovered};
 use super::sync_wait::SyncWait;
 
+pub use bereft::TERMS_SKIPPED;
+
 /// One replica of a shard. The crate's documentation says how to drive it.
 pub struct Replica {
     node: RawNode<Log>,

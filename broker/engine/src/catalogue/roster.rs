@@ -219,7 +219,7 @@ impl Target {
 }
 
 impl Report {
-    /// The log index of the shard at which the report was true; 0 for the founding.
+    /// The index of the report, as in `RosterCommand::ReportMembers`; 0 for the founding.
     #[must_use]
     pub const fn index(&self) -> LogIndex {
         self.index

@@ -28,6 +28,7 @@ mod lost_shards;
 mod moves;
 mod names;
 mod received;
+mod recovery;
 mod shared_entries;
 mod shared_groups;
 mod snapshots;

@@ -11,8 +11,8 @@ use crate::error::StepError;
 use crate::members::{Member, Seat};
 use crate::message::{Message, Payload};
 
-/// Number of terms to skip, because lost members may have used them.
-const TERMS_SKIPPED: u64 = 1_000;
+/// Number of terms that a recovery skips, because lost members may have used them.
+pub const TERMS_SKIPPED: u64 = 1_000;
 
 impl Replica {
     /// Removes all other members and commits everything that this replica has. The others have not

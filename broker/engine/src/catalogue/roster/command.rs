@@ -63,7 +63,7 @@ pub enum RosterCommand {
     ReportMembers {
         /// Id of the shard.
         shard: ShardId,
-        /// The log index of the shard at which the report was true.
+        /// Orders the reports: the log index of the shard, below a count of its recoveries.
         index: LogIndex,
         /// All replicas of the shard.
         members: Vec<Assigned>,

@@ -2,10 +2,11 @@
 //!
 //! Promises: a member is removed only if the catalogue has known it and the target does not name it
 //! any more, so an outdated view of the target does no harm. A learner votes only after it has
-//! caught up. A voter that is replaced leaves no earlier than its successor votes, unless its node
-//! is forgotten or has to take the successor. No change leaves a majority of the voters out of
-//! reach. A leader that has to leave, or must not lead, hands over first. If every step succeeds
-//! and no member fails, the members reach the target and there are no more steps.
+//! caught up and the catalogue lists it. A voter that is replaced leaves no earlier than its
+//! successor votes, unless its node is forgotten or has to take the successor. No change leaves a
+//! majority of the voters out of reach. A leader that has to leave, or must not lead, hands over
+//! first. If every step succeeds and no member fails, the members reach the target and there are no
+//! more steps.
 
 use millrace_engine::catalogue::{Assigned, Replicas, Role, Roster};
 use millrace_replica::{Change, Member, Progress, Seat};
@@ -135,6 +136,8 @@ impl Scene<'_> {
             .collect();
         let mut ready = coming.clone();
         ready.retain(|replica| self.is_learner(*replica) && self.is_ready(*replica));
+        // If the target changes, a node deletes a replica that no report has named.
+        ready.retain(|replica| self.is_listed(*replica));
         let mut going: Vec<Change> = self.voters().filter_map(|m| self.leave(m)).collect();
         // Voters that do not answer leave first, the leader last.
         going.sort_by_key(|change| {
@@ -252,8 +255,11 @@ impl Scene<'_> {
     /// that the catalogue has never listed may belong to a target that this node has not received
     /// yet.
     fn is_dispensable(&self, replica: ReplicaId) -> bool {
-        let known = self.replicas.actual().find(replica).is_some();
-        known && self.replicas.target().find(replica).is_none()
+        self.is_listed(replica) && self.replicas.target().find(replica).is_none()
+    }
+
+    fn is_listed(&self, replica: ReplicaId) -> bool {
+        self.replicas.actual().find(replica).is_some()
     }
 
     fn of(&self, replica: ReplicaId) -> Option<&Progress> {

@@ -61,6 +61,15 @@ fn facts(at: u64, zone: &str) -> NodeFacts {
     }
 }
 
+fn assigned(members: &[Member]) -> Vec<Assigned> {
+    let assigned = |m: &Member| Assigned {
+        replica: m.replica,
+        node: m.node,
+        role: role(m.seat).unwrap(),
+    };
+    members.iter().map(assigned).collect()
+}
+
 impl World {
     /// A cluster of node 1 alone, with this number of data shards.
     fn alone(shards: u32) -> Self {
@@ -194,7 +203,16 @@ impl World {
             assert!(self.apply(command.clone()), "does nothing: {command:?}");
         }
         self.bear();
+        self.check_voters();
         commands.is_empty()
+    }
+
+    /// Checks that the catalogue takes no voter for gone, because its node would delete it.
+    fn check_voters(&self) {
+        for (shard, group) in &self.shards {
+            let is_gone = |voter: &&Member| self.roster().is_gone(*shard, voter.replica);
+            assert_eq!(group.voters().find(is_gone), None, "shard {shard}");
+        }
     }
 
     /// Checks that a target which is not reached yet changes only where it cannot be reached.
@@ -237,7 +255,7 @@ impl World {
             let report = RosterCommand::ReportMembers {
                 shard,
                 index: LogIndex::new(group.index),
-                members: group.report(),
+                members: assigned(&group.members),
             };
             self.shards.insert(shard, group);
             if led && !self.loses_reports {
@@ -308,15 +326,6 @@ impl Group {
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|m| m.seat == Seat::Voter)
-    }
-
-    fn report(&self) -> Vec<Assigned> {
-        let assigned = |m: &Member| Assigned {
-            replica: m.replica,
-            node: m.node,
-            role: role(m.seat).unwrap(),
-        };
-        self.members.iter().map(assigned).collect()
     }
 
     /// Elects another leader if the present one has failed. Returns whether a majority works.

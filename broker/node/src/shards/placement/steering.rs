@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_engine::catalogue::{Assigned, KnownNode, Replicas, Roster, RosterCommand};
-use millrace_replica::{ChangeError, Member, Members};
-use millrace_types::ReplicaId;
+use millrace_replica::{ChangeError, Member, Members, TERMS_SKIPPED};
+use millrace_types::{LogIndex, ReplicaId};
 
 use crate::model::placement::steer::{Scene, SteeringStep, role};
 use crate::shards::core::Core;
@@ -21,6 +21,11 @@ const REPORT_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two attempts to hand over. An attempt takes as long as an election, so the last one
 /// has succeeded or failed by then.
 const HAND_OVER_AGAIN: Duration = Duration::from_secs(2);
+/// Feature level from which on the index of a report counts recoveries. Below it, a leader of an
+/// earlier version could not outrank such a report.
+const RECOVERIES_LEVEL: u32 = 6;
+/// Bits of a report's index that hold the log index: a century of a million entries a second.
+const LOG_INDEX_BITS: u32 = 52;
 
 /// Unfinished work of the leader of one shard: changes of members, handovers and reports.
 #[derive(Debug, Default)]
@@ -142,7 +147,7 @@ impl Steering {
     /// are no members any more.
     fn report(&mut self, core: &Arc<Core>, log: &mut ShardLog, replicas: &Replicas, now: Instant) {
         let members = assigned(log.members());
-        let index = log.applied_to();
+        let index = report_index(log, core.roster().feature_level());
         if members == replicas.actual().members() || index <= replicas.actual().index() {
             self.reported = None;
             return;
@@ -171,6 +176,16 @@ impl Steering {
             }
         });
     }
+}
+
+/// The index by which the catalogue tells later reports from earlier ones. A recovery can shorten
+/// the log, so the upper bits count how often the term has grown by as much as a recovery skips.
+fn report_index(log: &ShardLog, level: u32) -> LogIndex {
+    if level < RECOVERIES_LEVEL {
+        return log.applied_to();
+    }
+    let recoveries = (log.term().get() / TERMS_SKIPPED).min(u64::MAX >> LOG_INDEX_BITS);
+    LogIndex::new(recoveries << LOG_INDEX_BITS | log.applied_to().get())
 }
 
 /// The members in the form of the catalogue. A member whose role is changing is left out.

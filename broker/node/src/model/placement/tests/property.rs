@@ -151,7 +151,7 @@ impl World {
 fn a_node_that_is_forgotten_before_its_replicas_are_reported_holds_up_no_shard() {
     use Event::{Cordon, Forget, LoseReports, Register, Rounds, Wipe};
     let ends = [vec![Wipe(4)], vec![Cordon(4), Rounds(2), Forget(4)]];
-    // After one round the replicas on node 4 are learners. Later they vote in the place of others.
+    // After one round the replicas on node 4 are learners. After five they have long caught up.
     for (end, rounds) in ends.iter().flat_map(|end| [(end, 1), (end, 5)]) {
         let mut world = World::of(5, 3, |_| "zone-0".into());
         let joining = [LoseReports(true), Register(4, 0), Rounds(rounds)];

@@ -61,13 +61,27 @@ impl Table {
         });
     }
 
-    fn join(&mut self, n: u64) {
+    /// Adds a learner, and does not report it.
+    fn add(&mut self, n: u64) {
         let (replica, node) = (self.on(n), node(n));
         self.members.push(Member {
             replica,
             node,
             seat: Seat::Learner,
         });
+    }
+
+    fn report(&mut self) {
+        self.world.apply(RosterCommand::ReportMembers {
+            shard: SHARD,
+            index: LogIndex::new(LAST + self.world.index),
+            members: assigned(&self.members),
+        });
+    }
+
+    fn join(&mut self, n: u64) {
+        self.add(n);
+        self.report();
     }
 
     fn progress(&self, member: &Member) -> Progress {
@@ -157,6 +171,37 @@ fn a_learner_with_everything_of_a_shard_where_nothing_happens_comes_to_vote() {
         replica: table.on(2),
     };
     assert_eq!(table.next(1), SteeringStep::Change(vec![promote]));
+}
+
+#[test]
+fn a_learner_votes_only_after_the_catalogue_has_listed_it() {
+    let mut table = Table::of(1);
+    table.world.register(2, 2, "");
+    table.want(&[2]);
+    table.add(2);
+    assert_eq!(table.next(1), SteeringStep::Rest);
+    table.report();
+    let replica = table.on(2);
+    let promote = SteeringStep::Change(vec![Change::Promote { replica }]);
+    assert_eq!(table.next(1), promote);
+}
+
+#[test]
+fn an_unreported_voter_on_a_forgotten_node_is_removed_if_a_majority_remains() {
+    let mut table = Table::of(3);
+    table.world.register(4, 4, "");
+    table.want(&[1, 2, 3, 4]);
+    table.add(4);
+    // A leader of an earlier version does not wait for the report.
+    table.members[3].seat = Seat::Voter;
+    table.want(&[1, 2, 3]);
+    let forget = RosterCommand::ForgetNode { node: node(4) };
+    assert!(table.world.apply(forget));
+    let replica = table.on(4);
+    let remove = SteeringStep::Change(vec![Change::Remove { replica }]);
+    assert_eq!(table.next(1), remove);
+    table.silent.extend([2, 3]);
+    assert_eq!(table.next(1), SteeringStep::Rest);
 }
 
 #[test]
