@@ -16,7 +16,7 @@ use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 use tokio::time::sleep;
 use tracing::warn;
 
-use self::choice::{Choice, ShardCopy, choose, waiting};
+use self::choice::{Choice, ShardCopy, better, choose, waiting};
 use crate::founding::asking::Asking;
 use crate::founding::seat::Seat;
 use crate::mesh::Mesh;
@@ -113,7 +113,7 @@ pub(crate) async fn restore_alone(
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the order is for another node, `NODE_IN_USE` if no shard has lost a
-/// majority, `SHARD_UNAVAILABLE` if the broker does not run yet.
+/// majority or another node has a better copy, `SHARD_UNAVAILABLE` if the broker does not run yet.
 pub(crate) async fn recover(
     seat: &Seat,
     asking: &Asking,
@@ -139,6 +139,15 @@ pub(crate) async fn recover(
         );
         return Err(Refusal::new(ErrorCode::NodeInUse, text));
     }
+    if let Some(later) = meant.iter().find_map(|copy| better(copy, &found.copies)) {
+        // The operator finds the node by the words after its id.
+        let text = format!(
+            "node {} has a later replica of shard {} than node {own}: go on from that one; nothing \
+             was changed",
+            later.node, later.shard
+        );
+        return Err(Refusal::new(ErrorCode::NodeInUse, text));
+    }
     let at = broker.wall();
     if !meant.iter().any(|copy| copy.is_outdated) {
         let mut answering: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
@@ -152,19 +161,6 @@ pub(crate) async fn recover(
             at,
         };
         return Ok(Some(broker.recover(recovery).await?));
-    }
-    for copy in &meant {
-        let is_later = |it: &&&ShardCopy| it.shard == copy.shard && !it.is_outdated;
-        if let Some(later) = theirs.iter().find(is_later)
-            && copy.is_outdated
-            && later.reached >= copy.reached
-        {
-            let text = format!(
-                "node {} has a later replica of shard {} than node {own}: go on from that one",
-                later.node, copy.shard
-            );
-            return Err(Refusal::new(ErrorCode::NodeInUse, text));
-        }
     }
     let shards = meant.iter().map(|copy| copy.shard).collect();
     broker.recover_at_next_start(&RecoveryOrder { shards, at })?;

@@ -266,6 +266,25 @@ fn a_refused_order_says_why_and_the_next_one_needs_another_value() {
 }
 
 #[test]
+fn after_a_refusal_the_command_names_the_broker_with_the_later_replica() {
+    let mut desired = of(5);
+    let mut observed = aged(&desired, &[1, 3, 4]);
+    observed.brokers.insert("orders-4".to_owned(), empty(7));
+    let order = ordered(&message(&plan(&desired, &observed)));
+    assert_eq!(order.from.as_deref(), Some("orders-0"));
+    desired.recover = Some(order);
+    let begins = plan(&desired, &observed);
+    write(&mut observed, &begins);
+
+    let (later, own) = (node(2), node(0));
+    let why = format!("node {later} has a later replica of shard 0 than node {own}: go on");
+    note(&mut observed, &replied(Reply::Refused(why)));
+
+    let next = ordered(&message(&plan(&desired, &observed)));
+    assert_eq!(next.from.as_deref(), Some("orders-2"));
+}
+
+#[test]
 fn an_order_without_a_loss_does_nothing_but_warn() {
     let mut desired = of(3);
     desired.recover = Some(Recover {

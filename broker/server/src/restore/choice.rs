@@ -77,6 +77,20 @@ pub(crate) fn waiting(copies: &[ShardCopy], silent: usize) -> Vec<ShardId> {
     ordered.filter(|shard| !helps(shard)).collect()
 }
 
+/// The sound copy on another node from which a shard has to continue instead of `own`. Outdated
+/// metadata would delete queues and replicas that the other shards still have, so it gives way also
+/// if it is sound.
+pub(crate) fn better(own: &ShardCopy, copies: &[ShardCopy]) -> Option<ShardCopy> {
+    let end = |it: &ShardCopy| (it.reached.term, it.reached.last);
+    let is_sound = |it: &&ShardCopy| it.shard == own.shard && !it.is_outdated;
+    let best = copies.iter().filter(is_sound).max_by_key(|it| it.reached)?;
+    let is_better = match own.is_outdated {
+        true => best.reached >= own.reached,
+        false => own.shard == ShardId::METADATA && end(best) > end(own),
+    };
+    is_better.then_some(*best)
+}
+
 #[cfg(test)]
 mod tests {
     use millrace_types::{LogIndex, Term, Wall};
@@ -139,6 +153,28 @@ mod tests {
             ..copies[0]
         };
         assert_eq!(chosen(&[led], 2), Choice::Led(led));
+    }
+
+    #[test]
+    fn an_outdated_copy_gives_way_to_a_sound_one_that_has_as_much() {
+        let [own, sound] = [copy(1, 3, 50, true), copy(2, 3, 50, false)];
+        assert_eq!(better(&own, &[own, sound]), Some(sound));
+        let less = [own, copy(2, 3, 49, false), copy(3, 3, 60, true)];
+        assert_eq!(better(&own, &less), None);
+    }
+
+    #[test]
+    fn only_metadata_that_is_sound_gives_way_to_a_later_copy() {
+        let mut copies = [(1, 40), (2, 50), (3, 50)].map(|(node, last)| copy(node, 3, last, false));
+        assert_eq!(better(&copies[0], &copies), None);
+        for copy in &mut copies {
+            copy.shard = ShardId::METADATA;
+        }
+        // Both have the same entries, and one has applied more of them.
+        copies[2].reached.at = Wall::from_millis(1);
+        assert_eq!(better(&copies[0], &copies), Some(copies[2]));
+        assert_eq!(better(&copies[1], &copies), None);
+        assert_eq!(better(&copies[2], &copies), None);
     }
 
     #[test]

@@ -339,6 +339,15 @@ fn starts(observed: &Observed, name: &str) -> bool {
     created_at.is_some_and(|at| observed.now.duration_since(at) < STARTS_WITHIN)
 }
 
+/// The pod to which a broker's refusal refers for a later replica.
+fn pod_with_later_replica<'a>(observed: &'a Observed, refusal: &str) -> Option<&'a String> {
+    let (before, _) = refusal.split_once(" has a later replica")?;
+    let node_id = before.rsplit(' ').next()?;
+    let has_it = |said: &Said| said.node_id().is_some_and(|it| it == node_id);
+    let mut brokers = observed.brokers.iter();
+    brokers.find_map(|(pod, said)| has_it(said).then_some(pod))
+}
+
 impl Loss {
     /// Explains the loss, and names the command that orders the recovery. The command comes first,
     /// because long messages are cut.
@@ -362,7 +371,10 @@ impl Loss {
             None => pod.clone(),
         });
         let silent = explained.collect::<Vec<_>>().join(", ");
-        let Some(first) = self.sound.first().or(self.old.first()) else {
+        let last = recovery(observed).filter(|last| last.state == state::REFUSED);
+        let refusal = last.and_then(|last| last.message.as_deref());
+        let later = refusal.and_then(|why| pod_with_later_replica(observed, why));
+        let Some(first) = later.or(self.sound.first()).or(self.old.first()) else {
             return format!(
                 "{shards} lost a majority of their replicas, and no broker that answers has one. \
                  Start these: {silent}"
@@ -386,8 +398,7 @@ impl Loss {
         if !self.silent.is_empty() {
             words.push(format!("Start these first, which may have more: {silent}"));
         }
-        let last = recovery(observed).filter(|last| last.state == state::REFUSED);
-        if let Some(why) = last.and_then(|last| last.message.as_ref()) {
+        if let Some(why) = refusal {
             words.push(format!("The last order was refused: {why}"));
         }
         words.join(". ")
