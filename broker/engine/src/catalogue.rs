@@ -86,8 +86,8 @@ pub use references::Reference;
 pub use refound::Refounding;
 pub use roster::{
     Assigned, Founded, Hosting, KnownNode, Leading, NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress,
-    NodeFacts, REPLICAS_MAX, REPLICATION_MAX, Registration, Replicas, Report, Role, Roster,
-    RosterCommand, Target, WantedReplica,
+    NodeFacts, RECOVERIES_LEVEL, REPLICAS_MAX, REPLICATION_MAX, Registration, Replicas, Report,
+    Role, Roster, RosterCommand, Target, WantedReplica,
 };
 pub use snapshot::FrozenCatalogue;
 pub use subscriptions::{ALL_NAMESPACES, SUBSCRIBER_NAMESPACES_MAX, TopicBinding};

@@ -140,10 +140,15 @@ pub(crate) async fn recover(
         return Err(Refusal::new(ErrorCode::NodeInUse, text));
     }
     if let Some(later) = meant.iter().find_map(|copy| better(copy, &found.copies)) {
+        // A learner never doubts its last leader, and so ignores an order.
+        let first = match later.is_led {
+            true => ", after a restart if it has no vote",
+            false => "",
+        };
         // The operator finds the node by the words after its id.
         let text = format!(
-            "node {} has a later replica of shard {} than node {own}: go on from that one; nothing \
-             was changed",
+            "node {} has a later replica of shard {} than node {own}: go on from that one{first}; \
+             nothing was changed",
             later.node, later.shard
         );
         return Err(Refusal::new(ErrorCode::NodeInUse, text));

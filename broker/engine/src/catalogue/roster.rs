@@ -50,6 +50,9 @@ pub(super) const VERSION_BYTES_MAX: usize = 64;
 /// that they can delete them. Replacements are rare. A node that was away for longer learns it
 /// otherwise: the id of its replica was assigned, but neither the target nor the report names it.
 pub(super) const GONE_MAX: usize = 64;
+/// Feature level from which on reports after a recovery outrank earlier ones, unless they come from
+/// a removed replica. A leader of an earlier version could never outrank such a report.
+pub const RECOVERIES_LEVEL: u32 = 6;
 
 /// Whether a replica takes part in elections and majorities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -310,6 +310,22 @@ fn who_has_replicas_is_not_forgotten_before_they_are_gone() {
 }
 
 #[test]
+fn from_level_6_a_removed_replica_that_goes_on_alone_is_ignored() {
+    for (level, counts) in [(5, true), (6, false)] {
+        let mut town = Town::new();
+        for (node, at) in [(A, "a:7073"), (B, "b:7073"), (C, "c:7073")] {
+            town.make(registration(node, at, level));
+        }
+        town.place(&[new(B)], None).unwrap();
+        town.make(report(5, &[(1, B, Role::Voter)]));
+
+        let fork = report(1 << 52, &[(11, A, Role::Voter)]);
+
+        assert_eq!(town.apply(fork), Ok(counts), "level {level}");
+    }
+}
+
+#[test]
 fn a_target_is_made_against_the_one_before() {
     let mut town = Town::new();
     assert_eq!(town.place(&[kept(A, 11), new(B)], Some(B)), Ok(true));

@@ -12,9 +12,9 @@ use millrace_types::{
 
 use super::{
     Assigned, Founded, GONE_MAX, Hosting, KnownNode, Leading, NODE_ADDRESS_BYTES_MAX,
-    NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress, NodeFacts, REPLICAS_MAX, REPLICATION_MAX,
-    Registration, Replicas, Report, Role, Roster, RosterCommand, Target, VERSION_BYTES_MAX,
-    WantedReplica, ZONE_BYTES_MAX,
+    NODE_ADDRESSES_MAX, NODES_MAX, NodeAddress, NodeFacts, RECOVERIES_LEVEL, REPLICAS_MAX,
+    REPLICATION_MAX, Registration, Replicas, Report, Role, Roster, RosterCommand, Target,
+    VERSION_BYTES_MAX, WantedReplica, ZONE_BYTES_MAX,
 };
 use crate::refusal::{being_founded, invalid};
 
@@ -384,7 +384,7 @@ impl Roster {
         if let Some(stranger) = members.iter().find(|it| !self.nodes.contains_key(&it.node)) {
             return Err(no_such_node(stranger.node));
         }
-        if self.is_from_lost_replica(shard, &members) {
+        if self.is_from_lost_replica(shard, &members) || self.is_from_fork(shard, &members) {
             return Ok(false);
         }
         let placed = self.shard_mut(shard)?;
@@ -408,6 +408,16 @@ impl Roster {
         }
         self.forget_lost();
         Ok(true)
+    }
+
+    /// True if a report names only removed replicas, as after a recovery on a node that was cut
+    /// off.
+    fn is_from_fork(&self, shard: ShardId, members: &[Assigned]) -> bool {
+        let is_removed = |it: &Assigned| {
+            let replicas = self.shards.get(&shard);
+            replicas.is_some_and(|all| all.gone.contains(&it.replica) && !all.names(it.replica))
+        };
+        self.feature_level >= RECOVERIES_LEVEL && members.iter().all(is_removed)
     }
 
     /// Forgets lost replicas that no target or report names any more; these need no replacement.

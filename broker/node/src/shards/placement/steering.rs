@@ -8,7 +8,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_engine::catalogue::{Assigned, KnownNode, Replicas, Roster, RosterCommand};
+use millrace_engine::catalogue::{
+    Assigned, KnownNode, RECOVERIES_LEVEL, Replicas, Roster, RosterCommand,
+};
 use millrace_replica::{ChangeError, Member, Members, TERMS_SKIPPED};
 use millrace_types::{LogIndex, ReplicaId};
 
@@ -21,9 +23,6 @@ const REPORT_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two attempts to hand over. An attempt takes as long as an election, so the last one
 /// has succeeded or failed by then.
 const HAND_OVER_AGAIN: Duration = Duration::from_secs(2);
-/// Feature level from which on the index of a report counts recoveries. Below it, a leader of an
-/// earlier version could not outrank such a report.
-const RECOVERIES_LEVEL: u32 = 6;
 /// Bits of a report's index that hold the log index: a century of a million entries a second.
 const LOG_INDEX_BITS: u32 = 52;
 
