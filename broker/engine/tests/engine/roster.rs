@@ -1,6 +1,6 @@
 //! The nodes of a cluster, and the replicas that its shards should have and do have.
 
-mod emptied;
+mod former;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -307,22 +307,6 @@ fn who_has_replicas_is_not_forgotten_before_they_are_gone() {
     assert!(town.roster().is_gone(SHARD, ReplicaId::new(1)));
     town.make(forget);
     town.make(registration(B, "b:7073", 1));
-}
-
-#[test]
-fn from_level_6_a_removed_replica_that_goes_on_alone_is_ignored() {
-    for (level, counts) in [(5, true), (6, false)] {
-        let mut town = Town::new();
-        for (node, at) in [(A, "a:7073"), (B, "b:7073"), (C, "c:7073")] {
-            town.make(registration(node, at, level));
-        }
-        town.place(&[new(B)], None).unwrap();
-        town.make(report(5, &[(1, B, Role::Voter)]));
-
-        let fork = report(1 << 52, &[(11, A, Role::Voter)]);
-
-        assert_eq!(town.apply(fork), Ok(counts), "level {level}");
-    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Shards that begin empty after the loss of their only replica.
+//! Reports of replicas that a shard has left behind, by beginning empty or by a move.
 
 use super::*;
 
@@ -21,4 +21,20 @@ fn a_shard_that_has_begun_empty_ignores_its_lost_replica() {
     assert_eq!(Catalogue::restore(&state), Ok(town.0.catalogue));
     let entry = CatalogueEntry { stamp, command }.encode().to_vec();
     golden("fields/roster_emptied", &framed([entry, state]));
+}
+
+#[test]
+fn from_level_6_a_removed_replica_that_goes_on_alone_is_ignored() {
+    for (level, counts) in [(5, true), (6, false)] {
+        let mut town = Town::new();
+        for (node, at) in [(A, "a:7073"), (B, "b:7073"), (C, "c:7073")] {
+            town.make(registration(node, at, level));
+        }
+        town.place(&[new(B)], None).unwrap();
+        town.make(report(5, &[(1, B, Role::Voter)]));
+
+        let fork = report(1 << 52, &[(11, A, Role::Voter)]);
+
+        assert_eq!(town.apply(fork), Ok(counts), "level {level}");
+    }
 }
