@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry};
+use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry, Role, Roster};
 use millrace_engine::command::{Command, Entry};
 use millrace_engine::{Expired, RENUMBER_LEVEL};
-use millrace_replica::{Member, Seat};
-use millrace_types::{ErrorCode, LogIndex, NodeId, RESTORE_LEVEL, Refusal, ShardId, Stamp, Wall};
+use millrace_replica::Seat;
+use millrace_types::{
+    ErrorCode, LogIndex, NodeId, RESTORE_LEVEL, Refusal, ReplicaId, ShardId, Stamp, Wall,
+};
 
 use super::Worker;
 use crate::shards::shard_log::ShardLog;
@@ -50,10 +52,10 @@ impl Worker {
     /// lead alone.
     pub(super) fn go_on_alone(&mut self, recovery: &Recovery) -> RecoveryOutcome {
         let mut outcome = RecoveryOutcome::default();
-        let leaders = &self.core.peers.leaders;
+        let (leaders, roster) = (&self.core.peers.leaders, self.core.roster());
         // The level is unknown (0) if the catalogue is lost, too. Then all nodes are assumed to
         // know `BeginAnew`, since this one was told to recover.
-        let level = match self.core.roster().feature_level() {
+        let level = match roster.feature_level() {
             0 if self.core.disk.data_dir.has_run_at(RENUMBER_LEVEL) => RENUMBER_LEVEL,
             0 => RESTORE_LEVEL,
             level => level,
@@ -69,7 +71,7 @@ impl Worker {
             let is_meant = named.is_none_or(|named| named.contains(&shard));
             if is_meant && leaders.get(shard) == Led::Nobody {
                 let command = numbers.map(|at| begin_anew(shard, at, expired, level));
-                outcome.add(recover(replica.log_mut(), recovery, command));
+                outcome.add(recover(replica.log_mut(), &roster, recovery, command));
             }
         }
         outcome
@@ -103,17 +105,36 @@ pub(crate) const fn renumbering(at: Wall, expired: Expired, level: u32) -> Comma
     }
 }
 
+/// The voters of a shard by its log, or by the roster if the log has missed the removal of one.
+fn voters(log: &ShardLog, roster: &Roster) -> Vec<(ReplicaId, NodeId)> {
+    let logged = log.members().iter().filter(|it| it.seat != Seat::Learner);
+    let logged: Vec<_> = logged.map(|it| (it.replica, it.node)).collect();
+    let is_gone = |(replica, _): &(ReplicaId, NodeId)| roster.is_gone(log.shard(), *replica);
+    match roster.shard(log.shard()) {
+        Some(replicas) if logged.iter().any(is_gone) => {
+            let reported = replicas.actual().members().iter();
+            let voters = reported.filter(|it| it.role == Role::Voter);
+            voters.map(|it| (it.replica, it.node)).collect()
+        }
+        _ => logged,
+    }
+}
+
 fn recover(
     log: &mut ShardLog,
+    roster: &Roster,
     recovery: &Recovery,
     command: Option<Bytes>,
 ) -> Result<RecoveredShard, Refusal> {
     let (shard, own) = (log.shard(), log.id());
-    let voters = log.members().iter().filter(|it| it.seat != Seat::Learner);
-    let voters: Vec<Member> = voters.collect();
-    let answers = |member: &&Member| {
-        let outdated = recovery.answering.get(&member.node);
-        member.replica == own || outdated.is_some_and(|outdated| !outdated.contains(&shard))
+    let voters = voters(log, roster);
+    if voters.is_empty() {
+        let text = format!("this node's replica of shard {shard} is new, and has no data yet");
+        return Err(Refusal::new(ErrorCode::NodeInUse, text));
+    }
+    let answers = |(replica, node): &&(ReplicaId, NodeId)| {
+        let outdated = recovery.answering.get(node);
+        *replica == own || outdated.is_some_and(|outdated| !outdated.contains(&shard))
     };
     let sound = voters.iter().filter(answers).count();
     if sound > voters.len() / 2 {

@@ -48,11 +48,17 @@ fn a_shard_that_is_recovered_from_before_its_last_move_gets_its_voters_again() {
         cluster.leader(ShardId::METADATA, &cluster.alive()).await;
         cluster.host.sleep(ELECTION).await;
 
+        // The survivor takes `from` for a voter, but that has deleted its replica.
+        let answering = [from, other].map(|node| (cluster.id(node), Vec::new()));
         let recovery = Recovery {
+            answering: answering.into(),
             shards: Some(vec![shard]),
             at: through.wall(),
-            ..Recovery::default()
         };
+        let mut too_early = recovery.clone();
+        too_early.answering.insert(cluster.id(to), Vec::new());
+        let refused = cluster.broker(survivor).recover(too_early).await;
+        assert!(refused.unwrap_err().message.contains("lost no majority"));
         cluster.broker(survivor).recover(recovery).await.unwrap();
         for node in [lost, to] {
             through.cordon_node(cluster.id(node)).await.unwrap();
