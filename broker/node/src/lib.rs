@@ -75,7 +75,7 @@ pub use millrace_engine::{
     ReadOrder, Restored,
 };
 pub use millrace_host::{Host, Join, SystemHost, runtime};
-pub use millrace_replica::{Lane, Role, ShardMessage};
+pub use millrace_replica::{Lane, Role, ShardMessage, TERMS_SKIPPED};
 pub use millrace_storage::{Area, Cluster, PackedBatch, Times, TimesSeen};
 pub use model::activity::counts::{Counted, EventCounts, LEFTOVERS_MAX};
 pub use model::activity::tallies::{DropTotals, LogTally, ShardTallies};

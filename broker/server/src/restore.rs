@@ -16,7 +16,7 @@ use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 use tokio::time::sleep;
 use tracing::warn;
 
-use self::choice::{Choice, ShardCopy, better, choose, waiting};
+use self::choice::{Choice, ShardCopy, better, choose, has_missed_recovery, waiting};
 use crate::founding::asking::Asking;
 use crate::founding::seat::Seat;
 use crate::mesh::Mesh;
@@ -165,7 +165,9 @@ pub(crate) async fn recover(
             shards: (!named.is_empty()).then(|| named.to_vec()),
             at,
         };
-        return Ok(Some(broker.recover(recovery).await?));
+        let recovered = broker.recover(recovery).await?;
+        seat.memory().note_recovery();
+        return Ok(Some(recovered));
     }
     let shards = meant.iter().map(|copy| copy.shard).collect();
     broker.recover_at_next_start(&RecoveryOrder { shards, at })?;
@@ -185,7 +187,8 @@ pub(crate) async fn copies(node: NodeId, broker: &Broker) -> Vec<ShardCopy> {
     replicas.map(copy).collect()
 }
 
-/// Reports on `/readyz` whether shards need an order, until the node stops.
+/// Reports on `/readyz` whether shards need an order, and notices one that another node has carried
+/// out, until the node stops.
 pub(crate) async fn watch(
     seat: Seat,
     broker: Broker,
@@ -204,6 +207,9 @@ pub(crate) async fn watch(
         if !broker.outdated().is_empty() || !broker.leaderless().is_empty() {
             let found = find(&seat, &broker, &asking).await;
             shards = waiting(&found.copies, found.silent.len());
+            if has_missed_recovery(seat.node(), &found.copies) {
+                seat.memory().note_recovery();
+            }
         }
         if shards == told {
             continue;

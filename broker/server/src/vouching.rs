@@ -10,6 +10,7 @@ pub(crate) mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -51,6 +52,8 @@ struct Inner {
     saving: tokio::sync::Mutex<()>,
     /// The incarnation of this process; `None` before the first question to other nodes.
     current: Mutex<Option<Incarnation>>,
+    /// True once this process knows that a person has declared a majority as lost.
+    is_majority_lost: AtomicBool,
 }
 
 /// Reason for which a node ends instead of connecting to its cluster.
@@ -91,7 +94,13 @@ impl Memory {
             peers: Mutex::new(peers),
             saving: tokio::sync::Mutex::new(()),
             current: Mutex::new(None),
+            is_majority_lost: AtomicBool::new(false),
         }))
+    }
+
+    /// Lets this start go on without the nodes that do not answer. The others can still object.
+    pub(crate) fn note_recovery(&self) {
+        self.0.is_majority_lost.store(true, Ordering::Relaxed);
     }
 
     /// Locks the records of other nodes. The lock must not be held during disk operations.
@@ -237,7 +246,9 @@ pub(crate) async fn begin(
             VouchStep::Begin
         } else {
             let answers = ask(seat, broker, asking, &claim).await;
-            verdict::next(seat.node(), partners, &answers)
+            let is_majority_lost = memory.0.is_majority_lost.load(Ordering::Relaxed);
+            let awaited = if is_majority_lost { 0 } else { partners };
+            verdict::next(seat.node(), awaited, &answers)
         };
         if matches!(next, VouchStep::Begin | VouchStep::Wait(_)) {
             broker.set_awaits_disk_check(false);

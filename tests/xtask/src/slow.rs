@@ -37,6 +37,7 @@ pub(crate) const FAULTS: &str = "\
         | test(/^link::a_link_goes_on_without_the_broker_that_it_names$/) \
         | test(/^lost_shards::a_broker_that_wakes_up_/) \
         | test(/^quorum::(without_a_majority|a_leader_that_is_cut_off|a_followers_full_disk)_/) \
+        | test(/^recovery::/) \
         | test(/^replicated::killed_leaders_/))";
 
 /// Tests that run two linked clusters, most of them for minutes of simulated time.

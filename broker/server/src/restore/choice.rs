@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_node::TERMS_SKIPPED;
 use millrace_storage::Reached;
 use millrace_types::{NodeId, ShardId};
 
@@ -91,6 +92,17 @@ pub(crate) fn better(own: &ShardCopy, copies: &[ShardCopy]) -> Option<ShardCopy>
     is_better.then_some(*best)
 }
 
+/// Whether the metadata has been recovered without node `own`: it has a leader, in a term that is
+/// further ahead than elections would explain.
+pub(crate) fn has_missed_recovery(own: NodeId, copies: &[ShardCopy]) -> bool {
+    let metadata = || copies.iter().filter(|it| it.shard == ShardId::METADATA);
+    let term = |copy: &ShardCopy| copy.reached.term.get();
+    let Some(own) = metadata().find(|it| it.node == own && term(it) > 0) else {
+        return false;
+    };
+    metadata().any(|it| it.is_led && term(it).saturating_sub(term(own)) > TERMS_SKIPPED / 2)
+}
+
 #[cfg(test)]
 mod tests {
     use millrace_types::{LogIndex, Term, Wall};
@@ -175,6 +187,20 @@ mod tests {
         assert_eq!(better(&copies[0], &copies), Some(copies[2]));
         assert_eq!(better(&copies[1], &copies), None);
         assert_eq!(better(&copies[2], &copies), None);
+    }
+
+    #[test]
+    fn a_recovery_shows_in_a_leader_whose_term_is_far_ahead() {
+        let has_missed = |own_term, term, is_led| {
+            let mut copies = [copy(1, own_term, 9, false), copy(2, term, 9, false)];
+            copies[1].is_led = is_led;
+            let shard = ShardId::METADATA;
+            has_missed_recovery(NodeId::new(1), &copies.map(|it| ShardCopy { shard, ..it }))
+        };
+        assert!(has_missed(4, 3 + TERMS_SKIPPED, true));
+        assert!(!has_missed(4, 3 + TERMS_SKIPPED, false));
+        assert!(!has_missed(4, 40, true));
+        assert!(!has_missed(0, 3 + TERMS_SKIPPED, true), "a new replica");
     }
 
     #[test]

@@ -43,6 +43,7 @@ mod python_client;
 mod quorum;
 mod rabbitmq_clients;
 mod recorded;
+mod recovery;
 mod released;
 mod replicated;
 mod rust_client;
