@@ -227,6 +227,7 @@ pub(crate) async fn begin(
     let (memory, synced) = (seat.memory(), broker.recovered());
     if broker.go_on_from_here().await? {
         warn!("this node recovers shards from its disk alone, as ordered");
+        memory.note_recovery();
     }
     let mut away_since: Option<Instant> = None;
     let mut told = String::new();
