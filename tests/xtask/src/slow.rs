@@ -38,7 +38,8 @@ pub(crate) const FAULTS: &str = "\
         | test(/^lost_shards::a_broker_that_wakes_up_/) \
         | test(/^quorum::(without_a_majority|a_leader_that_is_cut_off|a_followers_full_disk)_/) \
         | test(/^recovery::/) \
-        | test(/^replicated::killed_leaders_/))";
+        | test(/^replicated::killed_leaders_/) \
+        | test(/^without_replica::.*_is_frozen$/))";
 
 /// Tests that run two linked clusters, most of them for minutes of simulated time.
 pub(crate) const LINKS: &str = "\

@@ -43,7 +43,7 @@ use crate::shards::metadata_shard::MetadataShard;
 use crate::shards::peers::snapshots::Snapshots;
 use crate::shards::peers::{Peers, fence};
 use crate::shards::placement::load::LoadMeter;
-use crate::shards::placement::{learning, registering};
+use crate::shards::placement::{learning, locating, registering};
 use crate::shards::slot::{Content, Slot, quarantine};
 use crate::shards::slots::Slots;
 use crate::shards::worker::Worker;
@@ -176,6 +176,7 @@ fn run_node(
     let workers = run_workers(&core, workers_of(&core, &hooks, found))?;
     registering::start(&core);
     learning::start(&core);
+    locating::start(&core);
     fence::start(&core);
     services.live.start();
     let (scrubber, running) = scrub(&core)?;

@@ -55,3 +55,4 @@ mod sqs_clients;
 mod tags;
 mod tasks;
 mod tls;
+mod without_replica;

@@ -120,7 +120,11 @@ impl Nodes {
         .await
     }
 
-    async fn ask_leader(&self, broker: &Broker, address: &str) -> Result<Option<usize>> {
+    /// The running node that a broker names as the leader of a queue.
+    ///
+    /// # Errors
+    /// When the broker does not answer.
+    pub async fn ask_leader(&self, broker: &Broker, address: &str) -> Result<Option<usize>> {
         let mut routing = routing(broker).await?;
         let addresses = vec![address.to_owned()];
         let located = routing.locate(LocateRequest { addresses }).await?;

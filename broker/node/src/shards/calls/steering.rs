@@ -59,6 +59,16 @@ impl Core {
         self.call(node, ShardId::METADATA, &call, &[]).await
     }
 
+    /// Like `standing_of`, but `None` if the node does not answer in time.
+    pub(crate) async fn probe_standing(
+        &self,
+        node: NodeId,
+        within: Duration,
+    ) -> Option<Vec<ShardStanding>> {
+        let standing = self.try_call(node, &StandingRpc {}, &[]);
+        self.host.within(within, standing).await?
+    }
+
     /// The loads of the shards that another node leads; `None` if it does not answer in time.
     pub(crate) async fn loads_of(&self, node: NodeId, within: Duration) -> Option<ShardLoads> {
         let loads = self.try_call(node, &LoadsRpc {}, &[]);
