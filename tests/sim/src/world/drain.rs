@@ -57,6 +57,12 @@ impl World<'_> {
                 self.wait(200)?;
             }
             if self.time.millis() > until && self.has_any_said() {
+                if declaration.is_none() {
+                    // An earlier declaration waits for the damaged shard, and has kept this back.
+                    (0..self.nodes.len()).for_each(|node| self.state.forget_calls(node));
+                    client.declare(changes);
+                    self.wait(DECLARE_MS_MAX)?;
+                }
                 // The shards that still serve have applied the declaration.
                 return Ok(());
             }
