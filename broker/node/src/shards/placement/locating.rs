@@ -1,5 +1,5 @@
-//! Asks other nodes who leads the shards of which this node has no replica. No election tells it
-//! that, so it would keep sending calls and clients to a leader that is lost.
+//! Finds the leaders of the shards of which this node has no replica, by asking the other nodes.
+//! This node takes no part in those elections, and would keep sending clients to a lost leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -41,7 +41,7 @@ async fn locate(weak: Weak<Core>) {
     }
 }
 
-/// Takes the leader of the latest term for each shard. One without a leader keeps its last.
+/// Stores each shard's leader of the latest term. If no node leads a shard, its entry stays.
 async fn ask(core: &Core, roster: &Roster) {
     let elsewhere = roster.shards().filter(|(shard, _)| !core.hosts(*shard));
     let mut others: BTreeSet<NodeId> = elsewhere.flat_map(|(_, it)| it.nodes()).collect();
